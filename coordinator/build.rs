@@ -1,7 +1,7 @@
 //! Determines the commit of the source code, for `unanimo --version` and wherever else the version is shown.
 //!
-//! Sources, in order of precedence: the variable `UNANIMO_COMMIT`, for builds without a repository; cargo's record in a packaged crate;
-//! git. Without any of them the version has no commit.
+//! Sources, in order of precedence: the variable `UNANIMO_COMMIT`, for builds without a repository; cargo's
+//! record in a packaged crate; git. Without any of them the version has no commit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -54,13 +54,14 @@ fn commit_from_git() -> Option<String> {
 
 /// The files whose change triggers another lookup of the commit.
 ///
-/// A release build always reports the checked-out commit, at the cost of recompiling this crate and its dependents after each commit. Other
-/// builds look up the commit only when source code has changed, which causes that recompilation anyway.
+/// A release build always reports the checked-out commit, at the cost of recompiling this crate and its
+/// dependents after each commit. Other builds look up the commit only when source code has changed, which
+/// causes that recompilation anyway.
 fn watched_paths() -> Vec<PathBuf> {
     let release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
     let paths = if release {
-        // Asks git for the paths, because in a worktree these files are not in `.git`. The reflog gets a line for each commit and each
-        // checkout.
+        // Asks git for the paths, because in a worktree these files are not in `.git`. The reflog gets a line
+        // for each commit and each checkout.
         let git_paths = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
         git_paths.into_iter().flatten().map(PathBuf::from).collect()
     } else {
@@ -71,6 +72,7 @@ fn watched_paths() -> Vec<PathBuf> {
             "../proto/src",
             "../internal/table/src",
             "../internal/trace/src",
+            "../internal/transport/src",
         ]
         .map(PathBuf::from)
         .to_vec()

@@ -31,8 +31,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Generates tonic's clients and servers. `GetBranch`, `Probe` and all calls of `Admin` answer `UNIMPLEMENTED` by default, so
-/// that implementations of 0.1.0's server traits compile.
+/// Generates tonic's clients and servers. `GetBranch`, `Probe` and all calls of `Admin` answer
+/// `UNIMPLEMENTED` by default, so that implementations of 0.1.0's server traits compile.
 struct CompatibleServices;
 
 impl ServiceGenerator for CompatibleServices {
@@ -43,7 +43,8 @@ impl ServiceGenerator for CompatibleServices {
             .generate_default_stubs(name == "Admin")
             .service_generator()
             .generate(service, code);
-        // tonic's default stubs would remove the associated type `ExchangeStream`, which implementations of `Participant` define.
+        // tonic's default stubs would remove the associated type `ExchangeStream`, which implementations of
+        // `Participant` define.
         if name == "Participant" {
             add_default_stub(code, start, "get_branch");
             add_default_stub(code, start, "probe");
@@ -67,8 +68,9 @@ fn add_default_stub(code: &mut String, start: usize, method: &str) {
     );
 }
 
-/// Declares lists of members as `bytes`, which has the same wire format. Most messages repeat the list of an earlier message, and comparing
-/// the encoded bytes is ten times as fast as decoding them. If a sender repeats the field, the last list wins; the lists are not merged.
+/// Declares lists of members as `bytes`, which has the same wire format. Most messages repeat the list of an
+/// earlier message, and comparing the encoded bytes is ten times as fast as decoding them. If a sender
+/// repeats the field, the last list wins; the lists are not merged.
 fn keep_lists_encoded(descriptors: &mut FileDescriptorSet) {
     let messages = descriptors
         .file

@@ -14,8 +14,9 @@ pub struct Answer {
     pub transaction: TransactionId,
     /// The final outcome.
     pub decision: Decision,
-    /// The members that may not have applied the commit yet, so that a read there may miss it. Usually empty: it names members that have
-    /// not reported within a second. They apply the commit when they are back, and hold its locks until then.
+    /// The members that may not have applied the commit yet, so that a read there may miss it. Usually empty:
+    /// it names members that have not reported within a second. They apply the commit when they are back, and
+    /// hold its locks until then.
     ///
     /// After an [early answer](crate::AnswerWhen::Decided) it names all members, and after an abort none.
     pub unapplied: Members,

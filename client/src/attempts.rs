@@ -10,8 +10,8 @@ use tonic::{Code, Request, Status};
 use unanimo_core::Reach;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::misdirection::is_misdirected;
-use unanimo_proto::transport::certificate_refused;
 use unanimo_proto::{ErrorReason, describe, is_tls_required, never_processed, not_sent};
+use unanimo_transport::certificate_refused;
 
 use crate::ClientOptions;
 use crate::node::{Connection, Node, NodeClient, request_with_deadline};
@@ -25,8 +25,8 @@ pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Lower limit for the initial backoff, because a backoff of zero would never grow.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
 
-/// With only one address, a call ends after this many consecutive TLS or certificate failures. One failure is not conclusive, because
-/// several nodes may be behind the address.
+/// With only one address, a call ends after this many consecutive TLS or certificate failures. One failure is
+/// not conclusive, because several nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
 /// Makes calls, with retries and failover.
@@ -59,9 +59,9 @@ impl Attempts {
         self.retry(timeout, attempt).await
     }
 
-    /// Retries, starting at the preferred node. The loop ends with an answer, a permanent refusal, or the timeout, or once no node accepts
-    /// connections from this client. Each attempt must end by the deadline that is passed to `attempt`. Dropping the future is safe: the
-    /// cluster finishes what it has started.
+    /// Retries, starting at the preferred node. The loop ends with an answer, a permanent refusal, or the
+    /// timeout, or once no node accepts connections from this client. Each attempt must end by the deadline
+    /// that is passed to `attempt`. Dropping the future is safe: the cluster finishes what it has started.
     pub(crate) async fn retry<A, F: Future<Output = Result<A, Status>>>(
         &self,
         timeout: Duration,
@@ -147,7 +147,8 @@ impl<'a> RetryState<'a> {
         self.deadline.min(Instant::now() + timeout)
     }
 
-    /// Handles a failed attempt at the node with this index. Returns the time of the next attempt, or the failure that ends the call.
+    /// Handles a failed attempt at the node with this index. Returns the time of the next attempt, or the
+    /// failure that ends the call.
     fn after_failure(&mut self, index: usize, node: &Node, error: &Status) -> Result<Instant, RetryFailure> {
         let reason = unanimo_proto::reason_of(error);
         if let Some(reason) = reason {
@@ -189,7 +190,8 @@ impl<'a> RetryState<'a> {
             waited,
             last_error,
         };
-        // The planted bug M21 (a missing reply counts as an abort) stops here, because a retry would find the outcome and hide the bug.
+        // The planted bug M21 (a missing reply counts as an abort) stops here, because a retry would find the
+        // outcome and hide the bug.
         if mutants::is_on(Mutant::M21) && reach == Reach::Unanswered {
             return Err(no_answer(ErrorReason::NoLeader));
         }
@@ -223,7 +225,8 @@ impl<'a> RetryState<'a> {
         }
     }
 
-    /// The time of the next attempt, from the error's retry hint or the backoff. None if that time is not before the deadline.
+    /// The time of the next attempt, from the error's retry hint or the backoff. None if that time is not
+    /// before the deadline.
     fn next_attempt(&mut self, error: &Status) -> Option<Instant> {
         // A retry-after hint of zero must not cause a busy loop.
         let hint = unanimo_proto::retry_after(error).map(|hint| hint.max(self.options.first_pause));

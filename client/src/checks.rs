@@ -1,10 +1,10 @@
-//! Checks of requests and replies. The client refuses an oversized request before sending it. It never accepts a reply as an answer if the
-//! reply is malformed, or is about another cluster or transaction.
+//! Checks of requests and replies. The client refuses an oversized request before sending it. It never
+//! accepts a reply as an answer if the reply is malformed, or is about another cluster or transaction.
 
 use tonic::Status;
 use unanimo_core::{ClusterId, Limits, TransactionId};
-use unanimo_proto::transport::{TooLarge, check_size};
 use unanimo_proto::{ErrorReason, operation_branches, transaction_from_wire, v1};
+use unanimo_transport::{TooLarge, check_size};
 
 use crate::CallError;
 
@@ -43,8 +43,8 @@ pub(crate) fn check_request(request: &v1::SubmitRequest) -> Result<(), String> {
     let Err(too_large) = check_size(request) else {
         return Ok(());
     };
-    // Every request within the highest configurable limits fits into a message. This request does not, so validating it against those
-    // limits names the part that is too large.
+    // Every request within the highest configurable limits fits into a message. This request does not, so
+    // validating it against those limits names the part that is too large.
     let branches = operation_branches(request.branches.clone());
     let checked = branches.map(|branches| unanimo_core::Request::new(branches, Limits::default()));
     Err(match checked {

@@ -14,7 +14,6 @@ use unanimo_core::{
     ParticipantId, Position, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 use unanimo_proto::v1;
 use unanimo_proto::{
     ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt,
@@ -22,6 +21,7 @@ use unanimo_proto::{
     whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
+use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 
 use crate::attempts::Attempts;
 use crate::checks::{check_cluster, check_reply, check_request, malformed, too_large};
@@ -48,11 +48,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client over TCP, in plain text, with default options. It connects at its first use in each tokio runtime, so it may be
-    /// created outside of a runtime and outlive one.
+    /// A client over TCP, in plain text, with default options. It connects at its first use in each tokio
+    /// runtime, so it may be created outside of a runtime and outlive one.
     ///
-    /// It refuses addresses beyond loopback. For those use [`connect_with`](Self::connect_with), or give [`new`](Self::new) a connector
-    /// from [`TcpConnector::allow_plain_text`].
+    /// It refuses addresses beyond loopback. For those use [`connect_with`](Self::connect_with), or give
+    /// [`new`](Self::new) a connector from [`TcpConnector::allow_plain_text`].
     pub fn connect(
         cluster: ClusterId,
         coordinators: impl IntoIterator<Item = impl Into<String>>,
@@ -61,7 +61,8 @@ impl Client {
         Self::new(options, TcpConnector::shared().as_ref())
     }
 
-    /// As [`connect`](Self::connect), with TLS and the certificate of this application. Needs the feature `tls`.
+    /// As [`connect`](Self::connect), with TLS and the certificate of this application. Needs the feature
+    /// `tls`.
     ///
     /// ```no_run
     /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -89,10 +90,11 @@ impl Client {
         Ok(client)
     }
 
-    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster that was restored or formed anew has
-    /// another identity, and refuses every call with [`ErrorReason::WrongCluster`]. Unlike the identity that the client
-    /// [pins by itself](Self::submit_with_key), a configured one also protects a process that starts after the loss. It applies to the
-    /// client's clones, too.
+    /// Restricts the client to the cluster with this identity, which `unanimo status` shows. A cluster that
+    /// was restored or formed anew has another identity, and refuses every call with
+    /// [`ErrorReason::WrongCluster`]. Unlike the identity that the client [pins by
+    /// itself](Self::submit_with_key), a configured one also protects a process that starts after the loss.
+    /// It applies to the client's clones, too.
     #[must_use]
     pub fn with_identity(self, identity: ClusterIdentity) -> Self {
         self.attempts.nodes.set_identity(identity);
@@ -126,23 +128,25 @@ impl Client {
         &self.options.cluster
     }
 
-    /// A new transaction id, from the local clock and random bits. A [`submit`](Self::submit) within five seconds assumes that it is the
-    /// only call with this id. If another call submits the id before that `submit` has returned, the transaction may commit despite a
-    /// definite error.
+    /// A new transaction id, from the local clock and random bits. A [`submit`](Self::submit) within five
+    /// seconds assumes that it is the only call with this id. If another call submits the id before that
+    /// `submit` has returned, the transaction may commit despite a definite error.
     pub fn new_transaction(&self) -> TransactionId {
         NEW_IDS.make()
     }
 
     /// Runs one transaction: every branch commits, or none does.
     ///
-    /// The outcome is final. `submit` retries until it has an answer or `timeout` has passed. It is idempotent: calling it again
-    /// with the same id and branches gives the same outcome (R12).
+    /// The outcome is final. `submit` retries until it has an answer or `timeout` has passed. It is
+    /// idempotent: calling it again with the same id and branches gives the same outcome (R12).
     ///
-    /// After a timeout the outcome is [unknown](SubmitError::Unknown). The error is definite only if the request could never be sent, and
-    /// this is the first call with an id that [`new_transaction`](Self::new_transaction) has just made.
+    /// After a timeout the outcome is [unknown](SubmitError::Unknown). The error is definite only if the
+    /// request could never be sent, and this is the first call with an id that
+    /// [`new_transaction`](Self::new_transaction) has just made.
     ///
-    /// A commit is returned once the members have applied it, so a read after this call finds its effects. A member that is away delays the
-    /// call by a second at most; [`submit_for_answer`](Self::submit_for_answer) names it.
+    /// A commit is returned once the members have applied it, so a read after this call finds its effects. A
+    /// member that is away delays the call by a second at most;
+    /// [`submit_for_answer`](Self::submit_for_answer) names it.
     pub async fn submit(
         &self,
         transaction: TransactionId,
@@ -172,16 +176,18 @@ impl Client {
         begin_span(SUBMIT, Some(transaction)).scope(submitted).await
     }
 
-    /// Runs one transaction under an idempotency key, for callers that cannot store a transaction id. During the cluster's
-    /// retention window, the same key with the same branches gives the outcome of the same transaction, from any process of this
-    /// client and through any node (R12). Also returns that transaction's id.
+    /// Runs one transaction under an idempotency key, for callers that cannot store a transaction id. During
+    /// the cluster's retention window, the same key with the same branches gives the outcome of the same
+    /// transaction, from any process of this client and through any node (R12). Also returns that
+    /// transaction's id.
     ///
-    /// The same key with different branches is refused with [`ErrorReason::RequestMismatch`]; the error names both request hashes. An abort
-    /// is an outcome, too: to run an aborted request again, use a new key.
+    /// The same key with different branches is refused with [`ErrorReason::RequestMismatch`]; the error names
+    /// both request hashes. An abort is an outcome, too: to run an aborted request again, use a new key.
     ///
-    /// A cluster that was restored or formed anew may have lost the key, and would run the request again. So the client pins the identity
-    /// in its first reply, and any other cluster refuses its keys with [`ErrorReason::WrongCluster`]. Calls without a key go on: the
-    /// members remember a transaction by its id.
+    /// A cluster that was restored or formed anew may have lost the key, and would run the request again. So
+    /// the client pins the identity in its first reply, and any other cluster refuses its keys with
+    /// [`ErrorReason::WrongCluster`]. Calls without a key go on: the members remember a transaction by its
+    /// id.
     pub async fn submit_with_key(
         &self,
         key: &IdempotencyKey,
@@ -192,7 +198,8 @@ impl Client {
         Ok((answer.transaction, answer.decision))
     }
 
-    /// As [`submit_with_key`](Self::submit_with_key), and names the members that have not applied the commit in time.
+    /// As [`submit_with_key`](Self::submit_with_key), and names the members that have not applied the commit
+    /// in time.
     pub async fn submit_with_key_for_answer(
         &self,
         key: &IdempotencyKey,
@@ -256,7 +263,8 @@ impl Client {
         let call = async |connection: Arc<Connection>, until| {
             let reply = connection.submit(&request, until).await?;
             self.note_granted(reply.voting_timeout_ms);
-            // With a key, the reply may name a different transaction: the earlier one to which the key is bound.
+            // With a key, the reply may name a different transaction: the earlier one to which the key is
+            // bound.
             let answered = if keyed {
                 check_cluster(self.cluster(), &reply.cluster)?;
                 transaction_from_wire(&reply.transaction).map_err(malformed)?
@@ -303,11 +311,12 @@ impl Client {
         Ok(self.attempts.retry_unary(timeout, request, call).await?)
     }
 
-    /// Gets the outcome of an interactive transaction after [`CommitError::Unknown`], even from another process. It must name the same
-    /// participants, because they identify the request (R12).
+    /// Gets the outcome of an interactive transaction after [`CommitError::Unknown`], even from another
+    /// process. It must name the same participants, because they identify the request (R12).
     ///
-    /// Only [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit) knows which calls each participant must hold. So this
-    /// call completes a commit that has reached all participants, and aborts any other.
+    /// Only [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit) knows which calls each
+    /// participant must hold. So this call completes a commit that has reached all participants, and aborts
+    /// any other.
     ///
     /// # Errors
     ///
@@ -377,7 +386,8 @@ impl Client {
         answered.map_err(|failure| failure.into_commit_error(transaction, participants, earlier))
     }
 
-    /// Aborts a transaction unless it is decided, and returns its decision, which is also sent to these participants.
+    /// Aborts a transaction unless it is decided, and returns its decision, which is also sent to these
+    /// participants.
     ///
     /// # Errors
     ///
@@ -407,8 +417,9 @@ impl Client {
             .map_err(CallError::from)
     }
 
-    /// The outcome of a transaction. None means that it was undecided at the time of the call: it may be running, or unknown to the
-    /// cluster, and may still commit. A commit is returned once the members have applied it, or after a second.
+    /// The outcome of a transaction. None means that it was undecided at the time of the call: it may be
+    /// running, or unknown to the cluster, and may still commit. A commit is returned once the members have
+    /// applied it, or after a second.
     pub async fn outcome(
         &self,
         transaction: TransactionId,
@@ -462,8 +473,9 @@ impl Client {
             .map_err(CallError::from)
     }
 
-    /// Registers a participant with its address and its witness: the generation and journal position (R11). For participants.
-    /// [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its data.
+    /// Registers a participant with its address and its witness: the generation and journal position (R11).
+    /// For participants. [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its
+    /// data.
     pub async fn register(
         &self,
         registering: &SingleAddressRegistration,
@@ -505,14 +517,15 @@ impl Client {
             .map_err(CallError::from)
     }
 
-    /// Whether the last answer of every node was that it belongs to another cluster. One such answer is not enough, because that node may
-    /// be misconfigured.
+    /// Whether the last answer of every node was that it belongs to another cluster. One such answer is not
+    /// enough, because that node may be misconfigured.
     #[doc(hidden)]
     pub fn reaches_only_other_clusters(&self) -> bool {
         self.attempts.nodes.are_foreign()
     }
 
-    /// Whether TLS prevents calls to every node: the node requires TLS, or one side has refused the other's certificate.
+    /// Whether TLS prevents calls to every node: the node requires TLS, or one side has refused the other's
+    /// certificate.
     #[doc(hidden)]
     pub fn is_refused_by_all(&self) -> bool {
         self.attempts.nodes.are_all_refused()

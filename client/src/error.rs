@@ -5,7 +5,7 @@ use std::time::Duration;
 use thiserror::Error;
 use unanimo_core::{IdempotencyKey, Members, ParticipantId, TransactionId};
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::BadAddress;
+use unanimo_transport::BadAddress;
 
 /// Why a client cannot be created.
 #[derive(Debug, Error)]
@@ -21,15 +21,16 @@ pub enum ClientError {
 /// Why `submit` has no outcome.
 #[derive(Debug, Error)]
 pub enum SubmitError {
-    /// Either the cluster refused the request permanently without starting it, or this was the first call with its id and it could not be
-    /// sent to any coordinator before the timeout ([`ErrorReason::NoLeader`]). Definite for *this call*: it had no effect and will have
-    /// none.
+    /// Either the cluster refused the request permanently without starting it, or this was the first call
+    /// with its id and it could not be sent to any coordinator before the timeout
+    /// ([`ErrorReason::NoLeader`]). Definite for *this call*: it had no effect and will have none.
     ///
-    /// It proves nothing about an earlier call with the same id or key that ended in [`Unknown`](Self::Unknown) or
-    /// [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit, because its prepared members inquire about the decision. For
-    /// example, a new leader with lower limits refuses the retry of a request that its predecessor has started. After such a call, get the
-    /// outcome with [`Client::outcome`](crate::Client::outcome), or with the same request under the same key, before you submit the request
-    /// under a new id or key.
+    /// It proves nothing about an earlier call with the same id or key that ended in
+    /// [`Unknown`](Self::Unknown) or [`KeyUnknown`](Self::KeyUnknown). That earlier call may still commit,
+    /// because its prepared members inquire about the decision. For example, a new leader with lower limits
+    /// refuses the retry of a request that its predecessor has started. After such a call, get the outcome
+    /// with [`Client::outcome`](crate::Client::outcome), or with the same request under the same key, before
+    /// you submit the request under a new id or key.
     #[error("this call was refused and had no effect: {message}")]
     Refused {
         /// The machine-readable reason.
@@ -37,8 +38,9 @@ pub enum SubmitError {
         /// The explanation as text.
         message: String,
     },
-    /// The transaction is older than the retention window, and the cluster has forgotten it. Indefinite: it may have committed,
-    /// aborted or never started, and nothing will happen under this id again. Only the participants' data shows the outcome.
+    /// The transaction is older than the retention window, and the cluster has forgotten it. Indefinite: it
+    /// may have committed, aborted or never started, and nothing will happen under this id again. Only the
+    /// participants' data shows the outcome.
     #[error("the outcome of transaction {transaction} has expired: {message}")]
     Expired {
         /// The id whose outcome is unknown.
@@ -46,11 +48,13 @@ pub enum SubmitError {
         /// The explanation, with the age limit.
         message: String,
     },
-    /// An attempt of this call or of an earlier call may have started the transaction, and no outcome arrived: the call timed out, no
-    /// coordinator accepted this client's connections, or a later attempt of this call was refused. Indefinite: the transaction may have
-    /// committed, may still commit, or may never commit.
+    /// An attempt of this call or of an earlier call may have started the transaction, and no outcome
+    /// arrived: the call timed out, no coordinator accepted this client's connections, or a later attempt of
+    /// this call was refused. Indefinite: the transaction may have committed, may still commit, or may never
+    /// commit.
     ///
-    /// A call that was refused temporarily until its timeout ends here, too: a proxy may have delivered another copy of it.
+    /// A call that was refused temporarily until its timeout ends here, too: a proxy may have delivered
+    /// another copy of it.
     #[error(
         "the outcome of transaction {transaction} is unknown after {waited:?} ({last_error}); \
          submit it again with the same id, or ask for its outcome by id"
@@ -79,8 +83,9 @@ pub enum SubmitError {
 }
 
 impl SubmitError {
-    /// True only if this call did not and will not lead to a commit. The transaction will not commit either, unless an earlier call
-    /// with the same id or key ended without an answer: see [`Refused`](Self::Refused).
+    /// True only if this call did not and will not lead to a commit. The transaction will not commit either,
+    /// unless an earlier call with the same id or key ended without an answer: see
+    /// [`Refused`](Self::Refused).
     pub fn is_definite(&self) -> bool {
         match self {
             Self::Refused { .. } => true,
@@ -98,8 +103,8 @@ pub enum CommitError {
         /// The transaction without branches.
         transaction: TransactionId,
     },
-    /// Some calls to services within the transaction are still in flight. The commit was not sent, and the transaction aborts at its
-    /// deadline at the latest.
+    /// Some calls to services within the transaction are still in flight. The commit was not sent, and the
+    /// transaction aborts at its deadline at the latest.
     #[error(
         "{calls} calls of transaction {transaction} are still in flight; nothing was committed. Await their replies first"
     )]
@@ -117,10 +122,10 @@ pub enum CommitError {
         /// Why it cannot commit.
         doom: Doom,
     },
-    /// Either the commit was refused permanently and started nothing, or it was the transaction's first commit call, made through
-    /// [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit), and it could not be sent before the timeout.
-    /// Definite for *this call*; it proves nothing about an earlier one that ended in [`Unknown`](Self::Unknown), as
-    /// [`SubmitError::Refused`] explains.
+    /// Either the commit was refused permanently and started nothing, or it was the transaction's first
+    /// commit call, made through [`InteractiveTransaction::commit`](crate::InteractiveTransaction::commit),
+    /// and it could not be sent before the timeout. Definite for *this call*; it proves nothing about an
+    /// earlier one that ended in [`Unknown`](Self::Unknown), as [`SubmitError::Refused`] explains.
     #[error("this commit was refused and had no effect: {message}")]
     Refused {
         /// The machine-readable reason.
@@ -128,8 +133,9 @@ pub enum CommitError {
         /// The explanation as text.
         message: String,
     },
-    /// The transaction is older than the retention window, and the cluster has forgotten it. Indefinite: an earlier call may have
-    /// committed it. Nothing will happen under this id again; only the participants' data shows the outcome.
+    /// The transaction is older than the retention window, and the cluster has forgotten it. Indefinite: an
+    /// earlier call may have committed it. Nothing will happen under this id again; only the participants'
+    /// data shows the outcome.
     #[error("the outcome of transaction {transaction} has expired: {message}")]
     Expired {
         /// The id whose outcome is unknown.
@@ -137,9 +143,10 @@ pub enum CommitError {
         /// The explanation, with the age limit.
         message: String,
     },
-    /// An attempt of this call or of an earlier call may have committed the transaction, and no outcome arrived: the call timed out, no
-    /// coordinator accepted this client's connections, or a later attempt of this call was refused. Indefinite: the transaction may have
-    /// committed, may still commit, or may never commit.
+    /// An attempt of this call or of an earlier call may have committed the transaction, and no outcome
+    /// arrived: the call timed out, no coordinator accepted this client's connections, or a later attempt of
+    /// this call was refused. Indefinite: the transaction may have committed, may still commit, or may never
+    /// commit.
     #[error(
         "the outcome of transaction {transaction} is unknown after {waited:?} ({last_error}); \
          commit it again with the same participants, or ask for its outcome by id"
@@ -157,8 +164,8 @@ pub enum CommitError {
 }
 
 impl CommitError {
-    /// True only if this call did not and will not lead to a commit. The transaction will not commit either, unless an earlier call
-    /// with the same id ended without an answer: see [`SubmitError::Refused`].
+    /// True only if this call did not and will not lead to a commit. The transaction will not commit either,
+    /// unless an earlier call with the same id ended without an answer: see [`SubmitError::Refused`].
     pub fn is_definite(&self) -> bool {
         match self {
             Self::NoBranches { .. }
@@ -173,8 +180,8 @@ impl CommitError {
 /// Why a call has no answer. It proves nothing about any transaction.
 #[derive(Debug, Error)]
 pub enum CallError {
-    /// The cluster refused the call permanently, or with [`ErrorReason::Premature`] until the timeout. Other temporary refusals end in
-    /// [`NoAnswer`](Self::NoAnswer).
+    /// The cluster refused the call permanently, or with [`ErrorReason::Premature`] until the timeout. Other
+    /// temporary refusals end in [`NoAnswer`](Self::NoAnswer).
     #[error("refused: {message}")]
     Refused {
         /// The machine-readable reason.
@@ -182,7 +189,8 @@ pub enum CallError {
         /// The explanation as text.
         message: String,
     },
-    /// The call timed out, no coordinator accepted this client's connections, or the call was made outside a tokio runtime.
+    /// The call timed out, no coordinator accepted this client's connections, or the call was made outside a
+    /// tokio runtime.
     #[error("no coordinator answered within {waited:?}; the last error was: {last_error}")]
     NoAnswer {
         /// The duration of the call.
@@ -210,8 +218,9 @@ pub enum Doom {
         /// The error of the call.
         last_error: String,
     },
-    /// A reply had no valid branch report, the header in which a participant reports whether it has joined. The call was refused or timed
-    /// out before it joined, the service is not a participant, or a proxy answered.
+    /// A reply had no valid branch report, the header in which a participant reports whether it has joined.
+    /// The call was refused or timed out before it joined, the service is not a participant, or a proxy
+    /// answered.
     #[error(
         "a reply has no valid branch report ({problem}): the call was refused or timed out before it joined, the service is \
          not a participant, or a proxy answered"
@@ -220,7 +229,8 @@ pub enum Doom {
         /// The defect in the branch report.
         problem: String,
     },
-    /// A participant restarted after it had joined, and lost its work; or a call reached another of its processes.
+    /// A participant restarted after it had joined, and lost its work; or a call reached another of its
+    /// processes.
     #[error(
         "participant {participant} restarted between two calls and lost its work, or the calls reached different processes: send all \
          calls of a transaction to one process"
@@ -237,7 +247,8 @@ pub enum Doom {
         /// The HTTP or gRPC status of the reply.
         status: String,
     },
-    /// The transaction's deadline has passed. Calls after it are not sent, and the participants release their work.
+    /// The transaction's deadline has passed. Calls after it are not sent, and the participants release their
+    /// work.
     #[error("its deadline has passed; give `Client::begin` a timeout that covers all calls")]
     DeadlinePassed,
     /// A participant released its work before the transaction's deadline.

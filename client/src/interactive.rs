@@ -1,4 +1,5 @@
-//! Interactive transactions: the application calls the services itself, and then commits their work atomically.
+//! Interactive transactions: the application calls the services itself, and then commits their work
+//! atomically.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,36 +18,40 @@ use unanimo_core::{
     CallNumber, ClusterId, Decision, EarlierCall, Generation, Members, ParticipantId, Receipt, Receipts,
     Timestamp, TransactionId, error_chain,
 };
-use unanimo_proto::transport::{Clock as _, SystemClock};
 use unanimo_proto::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, HOLD_KEY, never_sent,
     refuse_call,
 };
 use unanimo_trace::{Span, TraceContext};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use crate::attempts::MAX_TIMEOUT;
 use crate::warnings::Warnings;
 use crate::{CallError, Client, CommitError, Doom};
 
-/// Timeout for aborting a dropped transaction. Participants that the abort does not reach release their work at the transaction's deadline.
+/// Timeout for aborting a dropped transaction. Participants that the abort does not reach release their work
+/// at the transaction's deadline.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A transaction in which the application calls the services itself.
 ///
-/// Services are called through [`channel`](Self::channel). Each call carries the transaction's context, and each reply names the
-/// participant that has joined, so [`commit`](Self::commit) knows the members. Their work is not visible to others before the
-/// commit.
+/// Services are called through [`channel`](Self::channel). Each call carries the transaction's context, and
+/// each reply names the participant that has joined, so [`commit`](Self::commit) knows the members. Their
+/// work is not visible to others before the commit.
 ///
-/// Calls are numbered, and the commit tells each participant which of them it must hold. A call that a proxy repeats, or delivers late, has
-/// no further effect, though it may abort the transaction.
+/// Calls are numbered, and the commit tells each participant which of them it must hold. A call that a proxy
+/// repeats, or delivers late, has no further effect, though it may abort the transaction.
 ///
-/// Calls to one participant have to be sequential: it refuses an operation while another one of the same transaction is running.
+/// Calls to one participant have to be sequential: it refuses an operation while another one of the same
+/// transaction is running.
 ///
-/// A call that fails or is cancelled may have joined a part of its work, so the transaction can then only be aborted: see [`Doom`]. It may
-/// go on if the call failed to connect, or if the service reports that the call has joined nothing.
+/// A call that fails or is cancelled may have joined a part of its work, so the transaction can then only be
+/// aborted: see [`Doom`]. It may go on if the call failed to connect, or if the service reports that the call
+/// has joined nothing.
 ///
-/// Participants release work that is not committed by the deadline. A transaction that is dropped without commit or abort is aborted in the
-/// background, on a best-effort basis: with a single abort call, and only if it is dropped inside a tokio runtime.
+/// Participants release work that is not committed by the deadline. A transaction that is dropped without
+/// commit or abort is aborted in the background, on a best-effort basis: with a single abort call, and only
+/// if it is dropped inside a tokio runtime.
 pub struct InteractiveTransaction {
     client: Client,
     shared: Arc<SharedTransaction>,
@@ -79,7 +84,8 @@ struct Progress {
     ended: bool,
 }
 
-/// A participant's time limit for holding its unprepared work, when that limit ends before the transaction's deadline.
+/// A participant's time limit for holding its unprepared work, when that limit ends before the transaction's
+/// deadline.
 struct Hold {
     participant: ParticipantId,
     time: Duration,
@@ -87,9 +93,9 @@ struct Hold {
 }
 
 impl Client {
-    /// Begins an interactive transaction, which must be committed within `timeout`: after it the participants release all work that is
-    /// not prepared. A coordinator creates the id, because the cluster checks ids against its own clocks (R7) and limits the rate
-    /// of new transactions (R14). Nothing is recorded.
+    /// Begins an interactive transaction, which must be committed within `timeout`: after it the participants
+    /// release all work that is not prepared. A coordinator creates the id, because the cluster checks ids
+    /// against its own clocks (R7) and limits the rate of new transactions (R14). Nothing is recorded.
     ///
     /// # Errors
     ///
@@ -123,13 +129,14 @@ impl InteractiveTransaction {
         }
     }
 
-    /// The transaction's id. Store it before the commit if the process must learn the outcome after a crash, with [`Client::outcome`].
+    /// The transaction's id. Store it before the commit if the process must learn the outcome after a crash,
+    /// with [`Client::outcome`].
     pub fn transaction(&self) -> TransactionId {
         self.shared.transaction
     }
 
-    /// A channel whose calls belong to this transaction. Use it only to call services that are participants. Any other service replies
-    /// without a branch report, after which the transaction can only be aborted.
+    /// A channel whose calls belong to this transaction. Use it only to call services that are participants.
+    /// Any other service replies without a branch report, after which the transaction can only be aborted.
     ///
     /// ```no_run
     /// # async fn example(client: unanimo_client::Client, channel: tonic::transport::Channel) {
@@ -159,17 +166,17 @@ impl InteractiveTransaction {
         self.shared.lock().doom.clone()
     }
 
-    /// Commits the work of all participants atomically. Retries until a coordinator returns the outcome, which is final, or
-    /// `timeout` has passed.
+    /// Commits the work of all participants atomically. Retries until a coordinator returns the outcome,
+    /// which is final, or `timeout` has passed.
     ///
-    /// If this future is dropped, the outcome is unknown. If the transaction is still undecided `timeout` later, it is aborted in the
-    /// background, unless its deadline comes first.
+    /// If this future is dropped, the outcome is unknown. If the transaction is still undecided `timeout`
+    /// later, it is aborted in the background, unless its deadline comes first.
     ///
     /// # Errors
     ///
-    /// [`CommitError`]. All but [`CommitError::Unknown`] and [`CommitError::Expired`] are definite: nothing was or will be
-    /// committed, and the transaction is aborted in the background. This does not hold if [`Client::commit`] was called with the
-    /// same id before.
+    /// [`CommitError`]. All but [`CommitError::Unknown`] and [`CommitError::Expired`] are definite: nothing
+    /// was or will be committed, and the transaction is aborted in the background. This does not hold if
+    /// [`Client::commit`] was called with the same id before.
     pub async fn commit(self, timeout: Duration) -> Result<Decision, CommitError> {
         Ok(self.commit_for_answer(timeout).await?.decision)
     }
@@ -201,7 +208,8 @@ impl InteractiveTransaction {
                 std::mem::take(&mut progress.receipts),
             )
         };
-        // An immediate abort would race with a commit that a coordinator has received. After the deadline no abort is needed.
+        // An immediate abort would race with a commit that a coordinator has received. After the deadline no
+        // abort is needed.
         let remaining = self.shared.remaining().unwrap_or_default();
         self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
@@ -212,12 +220,14 @@ impl InteractiveTransaction {
         committed
     }
 
-    /// Aborts the transaction. The participants release their work. A participant that appears in no reply is unknown to the client, and
-    /// releases its work at the deadline. Returns the decision, which is Commit only if another process has committed the same id.
+    /// Aborts the transaction. The participants release their work. A participant that appears in no reply is
+    /// unknown to the client, and releases its work at the deadline. Returns the decision, which is Commit
+    /// only if another process has committed the same id.
     ///
     /// # Errors
     ///
-    /// [`CallError`] if no coordinator returned the decision. Then the participants release their work at the transaction's deadline.
+    /// [`CallError`] if no coordinator returned the decision. Then the participants release their work at the
+    /// transaction's deadline.
     pub async fn abort(mut self, timeout: Duration) -> Result<Decision, CallError> {
         self.shared.lock().ended = true;
         let participants = self.participants();
@@ -256,7 +266,8 @@ impl Drop for InteractiveTransaction {
 }
 
 impl SharedTransaction {
-    /// The time until the deadline. None once it has passed: the context carries whole milliseconds, and 0 means the same.
+    /// The time until the deadline. None once it has passed: the context carries whole milliseconds, and 0
+    /// means the same.
     fn remaining(&self) -> Option<Duration> {
         let remaining = self.ends.saturating_duration_since(Instant::now());
         (remaining >= Duration::from_millis(1)).then_some(remaining)
@@ -337,7 +348,8 @@ impl Progress {
         });
     }
 
-    /// Marks the transaction as abort-only if a participant's hold has expired, because that participant has released its work.
+    /// Marks the transaction as abort-only if a participant's hold has expired, because that participant has
+    /// released its work.
     fn check_holds(&mut self) {
         let expired = self
             .earliest_hold
@@ -360,7 +372,8 @@ impl Progress {
             ..
         } = report;
         let known = self.branches.get(&participant);
-        // A different generation means that the participant has restarted and lost its joined work, which is kept only in memory.
+        // A different generation means that the participant has restarted and lost its joined work, which is
+        // kept only in memory.
         let restarted = known.is_some_and(|known| *known != generation);
         match state {
             BranchState::Untouched => {}
@@ -398,7 +411,8 @@ fn continue_trace(headers: &mut HeaderMap) {
     }
 }
 
-/// The status of a reply, if it is an error of HTTP or gRPC. The error of a streaming method may come too late, in the trailers.
+/// The status of a reply, if it is an error of HTTP or gRPC. The error of a streaming method may come too
+/// late, in the trailers.
 fn error_status<R>(reply: &http::Response<R>) -> Option<String> {
     let http = reply.status();
     if http.is_client_error() || http.is_server_error() {
@@ -477,7 +491,8 @@ struct CallGuard {
 }
 
 impl CallGuard {
-    /// Registers a call as in flight, and adds the transaction's headers. After an error the call must not be sent.
+    /// Registers a call as in flight, and adds the transaction's headers. After an error the call must not be
+    /// sent.
     fn begin(shared: &Arc<SharedTransaction>, headers: &mut HeaderMap) -> Result<Self, Status> {
         let context = shared.context()?;
         let mut progress = shared.lock();
@@ -489,7 +504,8 @@ impl CallGuard {
         progress.calls_in_flight += 1;
         progress.calls_begun += 1;
         headers.insert(CONTEXT_KEY, context);
-        // Below this level a leader may drop the receipts, and a participant that holds numbered calls would vote No.
+        // Below this level a leader may drop the receipts, and a participant that holds numbered calls would
+        // vote No.
         if shared.level >= Level::RECEIPTS && !mutants::is_on(Mutant::F4) {
             headers.insert(CALL_KEY, progress.calls_begun.into());
         }

@@ -1,4 +1,5 @@
-//! Client for initiators: submits transactions to a Unanimo cluster and retries until the answer is definite (R13).
+//! Client for initiators: submits transactions to a Unanimo cluster and retries until the answer is definite
+//! (R13).
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,8 +23,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! If a call depends on the reply of another service, the application begins an interactive transaction, calls the services itself,
-//! and then commits:
+//! If a call depends on the reply of another service, the application begins an interactive transaction,
+//! calls the services itself, and then commits:
 //!
 //! ```no_run
 //! # async fn example(client: unanimo_client::Client, channel: tonic::transport::Channel) -> Result<(), Box<dyn std::error::Error>> {
@@ -41,9 +42,10 @@
 //! # Ok(()) }
 //! ```
 //!
-//! A retry, whether by the client or by the application, is idempotent because it uses the same transaction id (R12). Store the id before
-//! the first call if the process must learn the outcome after a crash. A caller that cannot store an id, but has a natural key such
-//! as an order number, can use that as an idempotency key: [`Client::submit_with_key`].
+//! A retry, whether by the client or by the application, is idempotent because it uses the same transaction
+//! id (R12). Store the id before the first call if the process must learn the outcome after a crash. A caller
+//! that cannot store an id, but has a natural key such as an order number, can use that as an idempotency
+//! key: [`Client::submit_with_key`].
 
 mod answer;
 mod attempts;
@@ -72,4 +74,4 @@ pub use unanimo_core::{
     TransactionId,
 };
 pub use unanimo_proto::ErrorReason;
-pub use unanimo_proto::transport::{Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector};
+pub use unanimo_transport::{Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector};

@@ -1,19 +1,20 @@
 //! Tracks the transaction ids that this process has recently generated.
 //!
-//! If the cluster refuses an id as expired, an earlier call may have committed the transaction. A new id cannot have had an earlier call,
-//! so the same refusal then means that the clock of this machine is wrong.
+//! If the cluster refuses an id as expired, an earlier call may have committed the transaction. A new id
+//! cannot have had an earlier call, so the same refusal then means that the clock of this machine is wrong.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use unanimo_core::{Timestamp, TransactionId};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 /// Maximum number of tracked ids. An evicted id counts as already submitted.
 const CAPACITY: usize = 1024;
 
-/// How long an id counts as new; after that, another process may have submitted it. Much shorter than any retention window.
+/// How long an id counts as new; after that, another process may have submitted it. Much shorter than any
+/// retention window.
 const NEW_ID_TTL: Duration = Duration::from_secs(5);
 
 /// How far an id may be ahead of the clock. The allowance keeps ids ordered across a small clock correction.
@@ -56,8 +57,8 @@ pub(crate) fn new_id() -> TransactionId {
     }
 }
 
-/// Resets a timestamp that is more than `MAX_LEAD` ahead of the clock. `uuid` never lowers its timestamps, so after the correction of a
-/// clock that was ahead, the cluster would otherwise refuse every id as premature.
+/// Resets a timestamp that is more than `MAX_LEAD` ahead of the clock. `uuid` never lowers its timestamps, so
+/// after the correction of a clock that was ahead, the cluster would otherwise refuse every id as premature.
 fn limit_lead(id: TransactionId, now: Timestamp) -> TransactionId {
     match id.timestamp().since(now) > MAX_LEAD {
         true => TransactionId::new(now, id.as_u128()),

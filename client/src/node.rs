@@ -13,32 +13,33 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
-use unanimo_proto::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::{BadAddress, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
 use unanimo_trace::Span;
+use unanimo_transport::exchange::{InitiatorCall, Initiators, StreamClient};
+use unanimo_transport::{BadAddress, Connector, MAX_MESSAGE_BYTES};
 
 use crate::preference::Preference;
 
-/// Minimum age of a connection before it may be replaced, and minimum time between attempts to replace it. Prevents a reconnect storm.
+/// Minimum age of a connection before it may be replaced, and minimum time between attempts to replace it.
+/// Prevents a reconnect storm.
 const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a replacement may take to connect and to answer a health check.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One coordinator node.
 ///
-/// A connection is driven by tasks of the runtime that made it, and stalls or dies with that runtime. So each calling runtime has
-/// its own connection, and the client may be created in any runtime, or outside of one.
+/// A connection is driven by tasks of the runtime that made it, and stalls or dies with that runtime. So each
+/// calling runtime has its own connection, and the client may be created in any runtime, or outside of one.
 pub(crate) struct Node {
     address: String,
     preference: Preference,
     identity: IdentityHeader,
-    /// `None` if the connector cannot be shared. The node then has a single connection, which belongs to the runtime in which the client
-    /// was created.
+    /// `None` if the connector cannot be shared. The node then has a single connection, which belongs to the
+    /// runtime in which the client was created.
     connector: Option<Arc<dyn Connector>>,
     connections: Mutex<Vec<(Owner, Arc<Connection>)>>,
     /// Whether the node has accepted a call of this client since it last denied permission for one.
@@ -74,7 +75,8 @@ pub(crate) type NodeClient = CoordinatorClient<InterceptedService<Channel, Ident
 pub(crate) struct Connection {
     pub(crate) client: NodeClient,
     stream: StreamClient<Initiators>,
-    /// The connector's count of certificate renewals when this connection was made. A later renewal invalidates the connection.
+    /// The connector's count of certificate renewals when this connection was made. A later renewal
+    /// invalidates the connection.
     renewals: u64,
     /// When this connection was made, or when the last attempt to replace it began.
     interval_start: Mutex<Instant>,
@@ -118,8 +120,9 @@ impl Node {
         self.has_accepted.store(true, Ordering::Relaxed);
     }
 
-    /// Notes that the node has denied permission for a call. Returns whether the node seems to refuse every call of this client: false for
-    /// the first denial after an accepted call, because that denial may concern only one request.
+    /// Notes that the node has denied permission for a call. Returns whether the node seems to refuse every
+    /// call of this client: false for the first denial after an accepted call, because that denial may
+    /// concern only one request.
     pub(crate) fn note_forbidden(&self) -> bool {
         !self.has_accepted.swap(false, Ordering::Relaxed)
     }
@@ -160,11 +163,12 @@ impl Node {
         }
     }
 
-    /// Replaces a connection of the calling runtime in the background. Calls in flight complete on the old one.
+    /// Replaces a connection of the calling runtime in the background. Calls in flight complete on the old
+    /// one.
     ///
-    /// Calls use the old connection until a node has answered on the new one. The reason is that a load balancer without a ready node
-    /// accepts connections and closes them. A call on such a connection would have an unknown outcome, whereas the old node's refusals are
-    /// definite.
+    /// Calls use the old connection until a node has answered on the new one. The reason is that a load
+    /// balancer without a ready node accepts connections and closes them. A call on such a connection would
+    /// have an unknown outcome, whereas the old node's refusals are definite.
     pub(crate) fn replace(self: &Arc<Self>, old: Arc<Connection>) {
         // A cancelled call may be dropped outside of its runtime.
         let (Some(connector), Ok(runtime)) = (&self.connector, Handle::try_current()) else {
@@ -294,7 +298,8 @@ impl Connection {
     }
 }
 
-/// Propagates the deadline and the current trace in the request, so that the server stops when the caller does.
+/// Propagates the deadline and the current trace in the request, so that the server stops when the caller
+/// does.
 pub(crate) fn request_with_deadline<M>(message: M, until: Instant) -> Request<M> {
     let mut request = Request::new(message);
     request.set_timeout(until.saturating_duration_since(Instant::now()));
@@ -312,7 +317,7 @@ fn mismatched_reply() -> Status {
 #[cfg(test)]
 mod tests {
     use unanimo_proto::identity::Caller;
-    use unanimo_proto::transport::TcpConnector;
+    use unanimo_transport::TcpConnector;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Address, AddressError};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::{BadAddress, Connector};
+use unanimo_transport::{BadAddress, Connector};
 
 use crate::ClientError;
 use crate::node::{Connection, Node};
@@ -20,8 +20,9 @@ const MIN_SUSPICIOUS_WAIT: Duration = Duration::from_millis(100);
 
 /// All nodes, with a preferred one.
 ///
-/// Any node serves any call, because followers forward it to the leader. So the client stays with a node that answers, and fails over from
-/// one that does not. A follower names the leader in its replies on the stream, and later calls prefer that leader.
+/// Any node serves any call, because followers forward it to the leader. So the client stays with a node that
+/// answers, and fails over from one that does not. A follower names the leader in its replies on the stream,
+/// and later calls prefer that leader.
 #[derive(Clone)]
 pub(crate) struct Nodes {
     nodes: Arc<[Arc<Node>]>,
@@ -29,15 +30,15 @@ pub(crate) struct Nodes {
     identity: IdentityHeader,
     /// Nodes whose last answer was that they belong to another cluster.
     foreign: Arc<Mutex<BTreeSet<usize>>>,
-    /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. A node leaves this set when it
-    /// answers a call.
+    /// Nodes that require TLS or refused the client's certificate, or whose certificate the client refused. A
+    /// node leaves this set when it answers a call.
     tls_failed: Arc<Mutex<BTreeSet<usize>>>,
     /// The number of answered attempts, on all nodes.
     answers: Arc<AtomicU64>,
 }
 
-/// Drop guard: fails over to another node if an attempt is cancelled while the client gets no answers. Otherwise a caller whose own
-/// timeout is shorter than the ping timeout would keep calling a frozen node.
+/// Drop guard: fails over to another node if an attempt is cancelled while the client gets no answers.
+/// Otherwise a caller whose own timeout is shorter than the ping timeout would keep calling a frozen node.
 pub(crate) struct CancellationGuard<'a> {
     nodes: &'a Nodes,
     index: usize,
@@ -100,7 +101,8 @@ impl Nodes {
         })
     }
 
-    /// Adds this identity to later calls. Retires the open streams, because a node checks the identity only when a stream opens.
+    /// Adds this identity to later calls. Retires the open streams, because a node checks the identity only
+    /// when a stream opens.
     pub(crate) fn set_identity(&self, identity: ClusterIdentity) {
         self.identity.set(Some(identity));
         for node in self.nodes.iter() {
@@ -128,22 +130,24 @@ impl Nodes {
         self.preference.avoid(index);
     }
 
-    /// With one address, failover needs a new connection, which a load balancer or DNS may route to another node.
+    /// With one address, failover needs a new connection, which a load balancer or DNS may route to another
+    /// node.
     pub(crate) fn reconnect_single_address(&self, connection: &Arc<Connection>) {
         if let [node] = &*self.nodes {
             node.replace(Arc::clone(connection));
         }
     }
 
-    /// Fails over from a node after a TLS or certificate failure. Returns whether this is the first such failure since the node's last
-    /// answer.
+    /// Fails over from a node after a TLS or certificate failure. Returns whether this is the first such
+    /// failure since the node's last answer.
     pub(crate) fn avoid_refused(&self, index: usize) -> bool {
         self.preference.avoid_refused(index);
         let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
         tls_failed.insert(index)
     }
 
-    /// Notes that the node has answered a call, with a result or with a refusal that does not concern certificates.
+    /// Notes that the node has answered a call, with a result or with a refusal that does not concern
+    /// certificates.
     pub(crate) fn note_answered(&self, index: usize) {
         self.answers.fetch_add(1, Ordering::Relaxed);
         let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);

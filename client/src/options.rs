@@ -12,20 +12,21 @@ pub struct ClientOptions {
     pub cluster: ClusterId,
     /// The coordinator nodes as `host:port`. One reachable node is enough.
     pub coordinators: Vec<String>,
-    /// Timeout of one attempt, after which the client retries at another node with the same id. A retry does not disturb a running
-    /// transaction: both attempts get its outcome. The default of 3 s is longer than an election, so that slow answers rarely cause
-    /// retries.
+    /// Timeout of one attempt, after which the client retries at another node with the same id. A retry does
+    /// not disturb a running transaction: both attempts get its outcome. The default of 3 s is longer than an
+    /// election, so that slow answers rarely cause retries.
     pub attempt_timeout: Duration,
     /// Initial backoff after a failed attempt, at least 1 ms. It doubles with each further failure.
     pub first_pause: Duration,
     /// Maximum backoff. Short, because a new leader is elected within about a second.
     pub longest_pause: Duration,
     /// Timeout of the voting phase, rounded up to milliseconds. None or zero selects the cluster's default
-    /// (`limits.voting_timeout_ms`). The cluster caps the value at `limits.longest_voting_timeout_ms`; the client logs a warning the first
-    /// time that happens.
+    /// (`limits.voting_timeout_ms`). The cluster caps the value at `limits.longest_voting_timeout_ms`; the
+    /// client logs a warning the first time that happens.
     pub voting_timeout: Option<Duration>,
-    /// When a submit or a commit returns. By default that is once the members have applied the commit, so that it can be read. An
-    /// application that does not read what it has just committed saves that wait with [`AnswerWhen::Decided`].
+    /// When a submit or a commit returns. By default that is once the members have applied the commit, so
+    /// that it can be read. An application that does not read what it has just committed saves that wait with
+    /// [`AnswerWhen::Decided`].
     pub answer_when: AnswerWhen,
 }
 

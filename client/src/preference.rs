@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use unanimo_proto::v1;
 
-/// How long the client ignores leader hints that name a node it could not reach. Other nodes may still reach that leader and forward calls
-/// to it.
+/// How long the client ignores leader hints that name a node it could not reach. Other nodes may still reach
+/// that leader and forward calls to it.
 const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(2);
 /// How long the client ignores leader hints that name a node with which it had a TLS or certificate failure.
 const TLS_FAILURE_COOLDOWN: Duration = Duration::from_secs(60);
@@ -67,7 +67,8 @@ impl Preference {
     /// Follows the leader hint in a node's answers, unless the hinted node is in its cooldown.
     pub(crate) fn follow(&self, answers: &v1::InitiatorAnswers) {
         let leader = &answers.leader_address;
-        // This client may know the leader under a different address. Then the hint is ignored, and followers forward the calls.
+        // This client may know the leader under a different address. Then the hint is ignored, and followers
+        // forward the calls.
         let Some(leader) = self.addresses.iter().position(|known| known == leader) else {
             return;
         };

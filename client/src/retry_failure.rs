@@ -17,7 +17,8 @@ pub(crate) enum RetryFailure {
         reach: Reach,
         waited: Duration,
     },
-    /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio runtime.
+    /// The call timed out, no node accepts connections from this client, or the call was made outside a tokio
+    /// runtime.
     NoAnswer {
         reason: ErrorReason,
         reach: Reach,
@@ -33,8 +34,8 @@ impl RetryFailure {
             Self::Refused { message, .. } if end == CallEnd::Expired => {
                 SubmitError::Expired { transaction, message }
             }
-            // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps to `Expired` or
-            // `Unknown`.
+            // Only a new id reaches this arm, so the local clock is wrong. For any other id this refusal maps
+            // to `Expired` or `Unknown`.
             Self::Refused {
                 reason: reason @ ErrorReason::Expired,
                 message,
@@ -94,10 +95,11 @@ impl RetryFailure {
         }
     }
 
-    /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier attempts, so it becomes
-    /// `NoAnswer` if one of them may have started the transaction. The exception is `EXPIRED`, after which nothing more happens under the
-    /// id. If the request was never written, `NoAnswer` becomes `Refused`, but only for a first call: an earlier call may have committed,
-    /// which leaves the outcome unknown.
+    /// Reclassifies the failure of a call that may lead to a commit. A refusal proves nothing about earlier
+    /// attempts, so it becomes `NoAnswer` if one of them may have started the transaction. The exception is
+    /// `EXPIRED`, after which nothing more happens under the id. If the request was never written, `NoAnswer`
+    /// becomes `Refused`, but only for a first call: an earlier call may have committed, which leaves the
+    /// outcome unknown.
     fn of_transaction(self, earlier: EarlierCall) -> Self {
         match (self.call_end(earlier), self) {
             (

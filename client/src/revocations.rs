@@ -1,7 +1,8 @@
 //! Keeps the list of revoked certificates of a client with TLS up to date.
 //!
-//! Calls drive the updates, because a client may outlive any runtime, and an idle client needs no list. A client in steady use updates its
-//! list in the background. Only its first call, and the first one after a pause, waits for the update.
+//! Calls drive the updates, because a client may outlive any runtime, and an idle client needs no list. A
+//! client in steady use updates its list in the background. Only its first call, and the first one after a
+//! pause, waits for the update.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,8 +10,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use tokio::time::{Instant, timeout};
-use unanimo_proto::revocations::{REFRESH_INTERVAL, learn};
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
+use unanimo_transport::revocations::{REFRESH_INTERVAL, learn};
 
 /// Age of a list at which calls wait for a new one.
 const MAX_AGE: Duration = REFRESH_INTERVAL.saturating_mul(2);
@@ -35,7 +36,8 @@ impl Revocations {
         })
     }
 
-    /// Starts an update if one is due. Waits at most this long for it, if the list is missing or too old. Needs a runtime.
+    /// Starts an update if one is due. Waits at most this long for it, if the list is missing or too old.
+    /// Needs a runtime.
     pub(crate) async fn refresh(&self, at_most: Duration) {
         if let Some(update) = self.pending_update() {
             // Nodes that do not answer must not use up the call's time. The update continues.
@@ -68,7 +70,7 @@ impl Revocations {
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;
-    use unanimo_proto::transport::TcpConnector;
+    use unanimo_transport::TcpConnector;
 
     use super::*;
 

@@ -1,4 +1,5 @@
-//! Warnings that every transaction of a client would repeat. Mismatched settings are logged once, failures with a rate limit.
+//! Warnings that every transaction of a client would repeat. Mismatched settings are logged once, failures
+//! with a rate limit.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

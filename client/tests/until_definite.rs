@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 #[allow(dead_code)]
-#[path = "../../proto/tests/proto/authority.rs"]
+#[path = "../../internal/transport/tests/transport/authority.rs"]
 mod authority;
 #[path = "../../coordinator/tests/coordinator/load_balancer.rs"]
 mod load_balancer;
@@ -30,18 +30,19 @@ use unanimo_client::{
     InteractiveTransaction, Operation, SubmitError, TransactionId,
 };
 use unanimo_core::Generation;
-use unanimo_proto::exchange::{Answers, Initiators};
-use unanimo_proto::transport::{Acceptor, Keepalive, Peer, TcpConnector};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
 use unanimo_proto::{
     BRANCH_KEY, BranchReport, BranchState, ErrorReason, Outcome, forbidden, refusal, tls_required, v1,
     with_retry_after,
 };
+use unanimo_transport::exchange::{Answers, Initiators};
+use unanimo_transport::{Acceptor, Keepalive, Peer, TcpConnector};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of calls that get no answer. Long enough to send them.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Enough scripted answers for [`before_timeout`] to repeat a call for three minutes, at about ten attempts a call.
+/// Enough scripted answers for [`before_timeout`] to repeat a call for three minutes, at about ten attempts a
+/// call.
 const MANY: usize = 3000;
 
 /// The reaction of the coordinator to one call.
@@ -268,8 +269,9 @@ async fn submit(client: &Client, timeout: Duration) -> (TransactionId, Result<De
     (transaction, client.submit(transaction, branches, timeout).await)
 }
 
-/// Submits transactions through `client`, each with a new id from `id_source`, until the coordinator has received one, and returns that
-/// transaction with its error. On a busy machine the first attempts may time out before they arrive.
+/// Submits transactions through `client`, each with a new id from `id_source`, until the coordinator has
+/// received one, and returns that transaction with its error. On a busy machine the first attempts may time
+/// out before they arrive.
 async fn submit_until_received(
     coordinator: &ScriptedCoordinator,
     id_source: &Client,
@@ -287,8 +289,9 @@ async fn submit_until_received(
     }
 }
 
-/// Repeats `call` until it returns before `SHORT_TIMEOUT`, which the client does when its next attempt would start after the timeout. On a
-/// busy machine the timeout may instead cut off an attempt and leave the outcome unknown; such a result is discarded.
+/// Repeats `call` until it returns before `SHORT_TIMEOUT`, which the client does when its next attempt would
+/// start after the timeout. On a busy machine the timeout may instead cut off an attempt and leave the
+/// outcome unknown; such a result is discarded.
 async fn before_timeout<T>(call: impl AsyncFn() -> T) -> T {
     let deadline = Instant::now() + TIMEOUT * 3;
     loop {
@@ -383,7 +386,8 @@ async fn cancelled_calls_fail_over_from_a_frozen_node() {
     )
     .unwrap();
     let mut call = Box::pin(submit(&client, TIMEOUT));
-    // The timeout starts once the call has connected, because a call that has barely waited causes no failover.
+    // The timeout starts once the call has connected, because a call that has barely waited causes no
+    // failover.
     let _connection = tokio::select! {
         _ = &mut call => panic!("the call ended before it connected"),
         accepted = frozen.accept() => accepted.unwrap(),
@@ -525,7 +529,8 @@ async fn a_request_that_reached_no_coordinator_had_no_effect() {
     assert!(message.contains(&address.to_string()), "{message}");
 }
 
-/// A proxy may have sent the request to a leader that commits it, and show the client only the refusals of its own retries.
+/// A proxy may have sent the request to a leader that commits it, and show the client only the refusals of
+/// its own retries.
 #[tokio::test]
 async fn a_request_that_was_refused_temporarily_until_its_timeout_has_an_unknown_outcome() {
     for reason in [ErrorReason::NoLeader, ErrorReason::Overloaded] {
@@ -754,8 +759,8 @@ async fn a_forgotten_interactive_transaction_may_have_committed() {
     let error = forgotten.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Expired { .. }), "{error}");
     assert!(!error.is_definite() && error.to_string().contains(&id), "{error}");
-    // A refused commit aborts the transaction, so that its holds are released. The expired transaction must not be aborted: if it were, its
-    // abort would arrive first and fail the assertions below.
+    // A refused commit aborts the transaction, so that its holds are released. The expired transaction must
+    // not be aborted: if it were, its abort would arrive first and fail the assertions below.
     let refused = begin_joined(&client).await;
     let id = refused.transaction().to_string();
     let error = refused.commit(TIMEOUT).await.unwrap_err();
@@ -849,7 +854,8 @@ async fn the_next_call_fails_over_after_a_refusal() {
     assert_eq!((one.requests().len(), other.requests().len()), (1, 1));
 }
 
-/// A client may lack permission for just one participant, so a single refusal must not move its other calls away from the leader.
+/// A client may lack permission for just one participant, so a single refusal must not move its other calls
+/// away from the leader.
 #[tokio::test]
 async fn after_an_accepted_call_only_a_second_refusal_causes_failover() {
     let accepted = || Answer::Decide(Decision::Commit);
@@ -993,7 +999,8 @@ fn a_client_needs_a_valid_address() {
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
     let commits = std::iter::repeat_with(|| Answer::Decide(Decision::Commit)).take(MANY);
     let (_coordinator, address) = ScriptedCoordinator::start(commits).await;
-    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another
+    // machine.
     let remote = address.replace("127.0.0.1", "127.1");
     let refused = Client::connect("test".parse().unwrap(), [&address, &remote]);
     let refused = refused.err().unwrap().to_string();

@@ -1,7 +1,7 @@
 //! Writes operators' commands to the node's log output, from which the audit trail can be exported.
 //!
-//! Each node logs each audit entry that it applies. After a crash it applies the latest entries again, which may repeat their lines.
-//! Entries that arrive in a snapshot are not logged.
+//! Each node logs each audit entry that it applies. After a crash it applies the latest entries again, which
+//! may repeat their lines. Entries that arrive in a snapshot are not logged.
 
 use unanimo_core::table::AuditEntry;
 
@@ -10,8 +10,8 @@ pub(crate) fn log_recorded(entry: &AuditEntry) {
     log(entry, "command of an operator");
 }
 
-/// Logs an entry that may be missing from the audit trail: the caller has no certificate, the cluster has no audit trail yet, or it has not
-/// confirmed the entry. Only the node that received the command logs it.
+/// Logs an entry that may be missing from the audit trail: the caller has no certificate, the cluster has no
+/// audit trail yet, or it has not confirmed the entry. Only the node that received the command logs it.
 pub(crate) fn log_unrecorded(entry: &AuditEntry) {
     log(
         entry,

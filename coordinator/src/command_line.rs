@@ -19,8 +19,8 @@ pub(crate) struct Arguments {
     /// The folder with the operator's certificate, for a cluster with TLS: ca.crt, tls.crt and tls.key.
     #[arg(long, global = true, value_name = "FOLDER")]
     pub(crate) certificates: Option<PathBuf>,
-    /// The configuration file of a node, which maps the names in certificates to roles. Needed only if you use your own certificate
-    /// authority.
+    /// The configuration file of a node, which maps the names in certificates to roles. Needed only if you
+    /// use your own certificate authority.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) roles: Option<PathBuf>,
     /// Call nodes on other machines without a certificate, and so without encryption or authentication.
@@ -48,8 +48,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Cert,
     },
-    /// Show all nodes and participants of a cluster, and any problems. The exit code is 0 if there are no problems, 3 if there are, 4 if
-    /// there is no leader, and 1 if no node answers.
+    /// Show all nodes and participants of a cluster, and any problems. The exit code is 0 if there are no
+    /// problems, 3 if there are, 4 if there is no leader, and 1 if no node answers.
     Status {
         /// Nodes of the cluster, as host:port. One of them has to answer.
         #[arg(default_value = ANY_NODE)]
@@ -61,7 +61,8 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with_all = ["nodes", "json"])]
         node: Option<String>,
     },
-    /// Show the cluster in a browser, live. Prints the address of the page, which is on this machine, and serves it until Ctrl-C.
+    /// Show the cluster in a browser, live. Prints the address of the page, which is on this machine, and
+    /// serves it until Ctrl-C.
     Page {
         /// Nodes of the cluster, as host:port. One of them has to answer.
         #[arg(default_value = ANY_NODE)]
@@ -70,8 +71,8 @@ pub(crate) enum Command {
         #[arg(long, default_value_t = 0, hide_default_value = true)]
         port: u16,
     },
-    /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be incomplete: the limit was
-    /// reached, the listing timed out, or there is no leader.
+    /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be
+    /// incomplete: the limit was reached, the listing timed out, or there is no leader.
     Transactions(TransactionsArguments),
     /// Show what a transaction waits for, and the remedy.
     Why {
@@ -95,7 +96,8 @@ pub(crate) enum Command {
         #[arg(long, default_value = ANY_NODE)]
         node: String,
     },
-    /// Mark a decision as applied at a participant, after you have applied it to the participant's data by hand.
+    /// Mark a decision as applied at a participant, after you have applied it to the participant's data by
+    /// hand.
     ///
     /// Also ends the delivery of an abort to a participant that is gone.
     Settle {
@@ -168,9 +170,10 @@ pub(crate) enum Command {
     },
     /// Let participants register with this cluster after their former cluster has lost all its data.
     ///
-    /// Stop the lost cluster first. It may have committed any transaction that began before this command, so a missing vote does not abort
-    /// such a transaction: it waits for its members, or for `unanimo resolve`. Each run of the command moves that cutoff to the present. It
-    /// is safe to repeat the command, and you must repeat it if the lost cluster has run since.
+    /// Stop the lost cluster first. It may have committed any transaction that began before this command, so
+    /// a missing vote does not abort such a transaction: it waits for its members, or for `unanimo resolve`.
+    /// Each run of the command moves that cutoff to the present. It is safe to repeat the command, and you
+    /// must repeat it if the lost cluster has run since.
     AcceptParticipants {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
@@ -181,7 +184,8 @@ pub(crate) enum Command {
     },
     /// Let a waiting generation of a participant replace the registered one, although that still runs.
     ///
-    /// The registered processes then stop as an old copy. The admission lapses if the leader changes before the participant's next attempt.
+    /// The registered processes then stop as an old copy. The admission lapses if the leader changes before
+    /// the participant's next attempt.
     AdmitGeneration {
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
@@ -201,8 +205,8 @@ pub(crate) enum Command {
         /// The participant's name.
         #[arg(long)]
         name: String,
-        /// Confirm that the participant's data is lost and that you have settled its decisions by hand. No decision then waits for it, and
-        /// its name can never be used again.
+        /// Confirm that the participant's data is lost and that you have settled its decisions by hand. No
+        /// decision then waits for it, and its name can never be used again.
         #[arg(long, requires = "reason")]
         settled: bool,
         /// The reason, which `unanimo audit` shows.
@@ -266,8 +270,8 @@ pub(crate) struct TransactionsArguments {
     /// Only those that have waited this long.
     #[arg(long, value_name = "TIME", value_parser = duration(Duration::ZERO..=MAX_AGE))]
     pub(crate) older_than: Option<Duration>,
-    /// List all decided transactions that are not forgotten, including ended ones. With --participant, only those that have this
-    /// participant as a member.
+    /// List all decided transactions that are not forgotten, including ended ones. With --participant, only
+    /// those that have this participant as a member.
     #[arg(long, conflicts_with_all = ["stuck", "older_than"])]
     pub(crate) decided: bool,
     /// Only those that were decided within this time, such as 36h.

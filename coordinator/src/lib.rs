@@ -2,9 +2,11 @@
 //!
 //! * `service` translates between gRPC messages and the driver.
 //! * `driver` runs transactions on the leader; a new leader takes over its predecessor's transactions.
-//! * `raft` replicates the decision table: openraft on our journal and tables. Only this folder names openraft.
+//! * `raft` replicates the decision table: openraft on our journal and tables. Only this folder names
+//!   openraft.
 //! * `cluster` forms a cluster of new nodes, adds nodes, and refuses nodes that have lost their data.
-//! * `node` assembles these parts, starts them and shuts them down gracefully; `config` is the file that describes a node.
+//! * `node` assembles these parts, starts them and shuts them down gracefully; `config` is the file that
+//!   describes a node.
 //! * `commands` has the commands of an operator, and `audit_log` writes them to the log.
 //! * `metrics` has the names and meanings of all metrics.
 //! * `page` shows a cluster in a browser.

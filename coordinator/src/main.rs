@@ -1,5 +1,6 @@
-//! The `unanimo` command: runs a coordinator node, checks its configuration, sends an operator's command to a running one, or makes
-//! certificates. A separate program, `unanimo-messages`, executes the `messages` commands.
+//! The `unanimo` command: runs a coordinator node, checks its configuration, sends an operator's command to a
+//! running one, or makes certificates. A separate program, `unanimo-messages`, executes the `messages`
+//! commands.
 
 mod command_line;
 
@@ -16,7 +17,7 @@ use unanimo_coordinator::{
     server_signals, until_terminated,
 };
 use unanimo_core::{error_chain, printable};
-use unanimo_proto::transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
+use unanimo_transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
 
 use command_line::{Arguments, Cert, Command, TransactionsArguments, Upgrade};
 
@@ -25,11 +26,12 @@ use command_line::{Arguments, Cert, Command, TransactionsArguments, Upgrade};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The exit code of a node that runs from a copy of a member's data folder. `deploy/systemd` does not start it again: while the member is
-/// down, the copy could take its place.
+/// The exit code of a node that runs from a copy of a member's data folder. `deploy/systemd` does not start
+/// it again: while the member is down, the copy could take its place.
 const COPY_EXIT_CODE: u8 = 78;
 
-/// How long an exiting process waits for blocking tasks, which an unreachable network disk may block indefinitely.
+/// How long an exiting process waits for blocking tasks, which an unreachable network disk may block
+/// indefinitely.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The certificate with which a command calls a node.
@@ -41,7 +43,8 @@ struct Identity {
 }
 
 impl Identity {
-    /// Refuses `--certificates` for a command that calls no coordinator. `config` and `messages` also refuse `--roles`.
+    /// Refuses `--certificates` for a command that calls no coordinator. `config` and `messages` also refuse
+    /// `--roles`.
     fn check_accepted_by(&self, command: &Command) -> Result<(), &'static str> {
         let has_certificates = self.certificates.is_some();
         match command {
@@ -63,7 +66,8 @@ impl Identity {
         }
     }
 
-    /// Logs that `--roles` has no effect. The commands that call this do not refuse it, because released versions accept it.
+    /// Logs that `--roles` has no effect. The commands that call this do not refuse it, because released
+    /// versions accept it.
     fn warn_of_unused_roles(&self) {
         if let Some(file) = &self.roles {
             tracing::warn!(file = %file.display(), "--roles is ignored: a node reads its roles from its own configuration file");
@@ -306,8 +310,8 @@ async fn list_transactions(
     Ok(list.exit_code().into())
 }
 
-/// Prints a result with escapes for control characters, so that text from services cannot control the terminal. Ignores a broken pipe,
-/// because a reader such as `head` may exit early.
+/// Prints a result with escapes for control characters, so that text from services cannot control the
+/// terminal. Ignores a broken pipe, because a reader such as `head` may exit early.
 fn print(text: &str) -> io::Result<()> {
     let mut output = io::stdout().lock();
     match output

@@ -2,8 +2,8 @@
 
 use unanimo_core::mutants::{CHOICE, MARKER, Mutant, plant};
 
-/// Plants the bug that the environment selects, if any, and logs a warning. To be called at the start of the process. Idempotent. Does
-/// nothing without the feature `mutants`.
+/// Plants the bug that the environment selects, if any, and logs a warning. To be called at the start of the
+/// process. Idempotent. Does nothing without the feature `mutants`.
 ///
 /// # Errors
 ///

@@ -1,5 +1,5 @@
-//! Whether a node can serve calls. Readiness differs from liveness: a node that waits for an election is alive, and a restart would only
-//! prolong the wait.
+//! Whether a node can serve calls. Readiness differs from liveness: a node that waits for an election is
+//! alive, and a restart would only prolong the wait.
 
 use std::sync::{Arc, OnceLock};
 
@@ -49,7 +49,8 @@ impl Readiness {
         self.stopping.cancel();
     }
 
-    /// Succeeds if this node is a leader that a quorum has confirmed, or has a live leader to forward calls to.
+    /// Succeeds if this node is a leader that a quorum has confirmed, or has a live leader to forward calls
+    /// to.
     pub(crate) fn check(&self) -> Result<(), NotReady> {
         if self.stopping.is_cancelled() {
             return Err(NotReady::Stopping);

@@ -1,7 +1,8 @@
-//! Access control: the [`Role`] of a caller, and the policy that defines which role may make which [`Call`], and with which names.
+//! Access control: the [`Role`] of a caller, and the policy that defines which role may make which [`Call`],
+//! and with which names.
 //!
-//! A certificate contains one [`Principal`]: a URI that names a role in a cluster. This module has only the rules: `unanimo-proto` reads
-//! the certificates, and the services enforce the policy.
+//! A certificate contains one [`Principal`]: a URI that names a role in a cluster. This module has only the
+//! rules: `unanimo-proto` reads the certificates, and the services enforce the policy.
 
 mod call;
 mod policy;

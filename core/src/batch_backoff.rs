@@ -1,9 +1,11 @@
 //! Exponential backoff for batching that keeps failing.
 //!
-//! Batching fails on contended rows: a batch waits for transactions that its own members block, or finds its rows locked. The backoff
-//! counts attempts instead of time, so the share of attempts that fail is bounded at any rate.
+//! Batching fails on contended rows: a batch waits for transactions that its own members block, or finds its
+//! rows locked. The backoff counts attempts instead of time, so the share of attempts that fail is bounded at
+//! any rate.
 
-/// The number of attempts to skip after a failure. Each failure moves one step up, and each success one step down.
+/// The number of attempts to skip after a failure. Each failure moves one step up, and each success one step
+/// down.
 const STEPS: [u32; 6] = [0, 16, 64, 256, 1024, 4096];
 
 /// Decides whether to attempt batching.

@@ -201,7 +201,8 @@ fn refuse(phase: Phase, violation: Violation) -> Transition {
     (phase, smallvec![BranchEffect::Refuse(violation)])
 }
 
-/// Ends the branch with a tombstone. The effects `then` follow without waiting for the tombstone to be durable (R4).
+/// Ends the branch with a tombstone. The effects `then` follow without waiting for the tombstone to be
+/// durable (R4).
 fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects) -> Transition {
     let record = Record::Aborted {
         transaction,
@@ -238,15 +239,17 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
                 Phase::Preparing(request),
                 smallvec![BranchEffect::Prepare(operation)],
             ),
-            // A Prepare without an operation reaches an unknown branch if a new leader requests the vote again, or if a crash has lost
-            // joined work. The tombstone keeps a delayed original Prepare from taking holds (R4, R6).
+            // A Prepare without an operation reaches an unknown branch if a new leader requests the vote
+            // again, or if a crash has lost joined work. The tombstone keeps a delayed original Prepare from
+            // taking holds (R4, R6).
             None => finish_aborted(
                 transaction,
                 NEVER_SAW,
                 smallvec![BranchEffect::Vote(no(NEVER_SAW))],
             ),
         },
-        // A Prepare is for a request other than the joined work if it has an operation, or if its hash is not the hash of its member list.
+        // A Prepare is for a request other than the joined work if it has an operation, or if its hash is not
+        // the hash of its member list.
         Phase::Joining { .. } | Phase::Joined { .. } if !join::is_for_joined_work(&request) => {
             other_request(phase)
         }
@@ -302,7 +305,8 @@ fn promise(transaction: TransactionId, request: PrepareRequest, redo: Bytes, now
     )
 }
 
-/// The vote if the shared journal already has a promise or commit under this id: Yes only if that record is for the same request (R12).
+/// The vote if the shared journal already has a promise or commit under this id: Yes only if that record is
+/// for the same request (R12).
 fn shared_yes(request: &PrepareRequest, found: RequestHash) -> Vote {
     match request.request_hash == found {
         true => Vote::Yes,
@@ -330,7 +334,8 @@ fn handle_resolution(
         }
         (Phase::Preparing(request), Resolution::Yes { redo }) => {
             if now >= request.deadline {
-                // No Yes was sent, so the branch may still abort, which is cheaper than keeping the holds until the decision.
+                // No Yes was sent, so the branch may still abort, which is cheaper than keeping the holds
+                // until the decision.
                 return release_holds(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
             }
             promise(transaction, request, redo, now)
@@ -408,8 +413,8 @@ fn handle_recorded(phase: Phase) -> Transition {
             Phase::Finished(Finish::Committed { request_hash }),
             smallvec![BranchEffect::Acknowledge],
         ),
-        // `Recorded` arrives late if an Abort arrived before the promise was durable. That Abort has already answered the pending
-        // Prepares with No.
+        // `Recorded` arrives late if an Abort arrived before the promise was durable. That Abort has already
+        // answered the pending Prepares with No.
         phase @ (Phase::Unknown
         | Phase::Joining { .. }
         | Phase::Joined { .. }
@@ -468,9 +473,11 @@ fn commit(phase: Phase, request_hash: RequestHash) -> Transition {
 
 fn abort(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
-        // The Abort overtook the Prepare. The tombstone makes the branch vote No when that Prepare arrives (R4).
+        // The Abort overtook the Prepare. The tombstone makes the branch vote No when that Prepare arrives
+        // (R4).
         Phase::Unknown => finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge]),
-        // Pending Prepares get a No immediately; the Abort is acknowledged once the resource manager has released its holds.
+        // Pending Prepares get a No immediately; the Abort is acknowledged once the resource manager has
+        // released its holds.
         Phase::Preparing(_) => (Phase::Cancelling, smallvec![BranchEffect::Vote(no(ABORTED))]),
         Phase::Promising(prepared) => {
             let vote = BranchEffect::Vote(no(ABORTED));
@@ -491,8 +498,9 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
     }
 }
 
-/// The answer to an inquiry counts only while the branch is in doubt. After the branch has acknowledged the decision, the cluster may
-/// forget the transaction and answer a delayed inquiry with Abort, as if the branch had never promised (R7).
+/// The answer to an inquiry counts only while the branch is in doubt. After the branch has acknowledged the
+/// decision, the cluster may forget the transaction and answer a delayed inquiry with Abort, as if the branch
+/// had never promised (R7).
 fn handle_inquiry_answer(
     transaction: TransactionId,
     phase: Phase,

@@ -7,7 +7,8 @@ use crate::mutants::{self, Mutant};
 pub enum EarlierCall {
     /// None: this is the first call with a new id.
     None,
-    /// This is the first commit call, but the application has already used the id in calls that joined participants.
+    /// This is the first commit call, but the application has already used the id in calls that joined
+    /// participants.
     Join,
     /// The id is new, but an earlier call may have used the same idempotency key.
     SameKey,
@@ -20,8 +21,9 @@ pub enum EarlierCall {
 pub enum Reach {
     /// The request was never written, for example because there was no connection.
     Unsent,
-    /// The request was written, and refused. A proxy may have sent it several times, and the client sees only the reply to the last copy.
-    /// Every copy gets a permanent refusal, but a temporary one proves nothing about the others.
+    /// The request was written, and refused. A proxy may have sent it several times, and the client sees only
+    /// the reply to the last copy. Every copy gets a permanent refusal, but a temporary one proves nothing
+    /// about the others.
     Refused,
     /// The request was written, and may have started the transaction.
     Unanswered,
@@ -43,12 +45,13 @@ pub enum CallEnd {
     Refused,
     /// Neither an attempt of this call nor an earlier call has started the transaction.
     NotStarted,
-    /// The id is closed and cannot be used again. An earlier call or attempt may have committed the transaction.
+    /// The id is closed and cannot be used again. An earlier call or attempt may have committed the
+    /// transaction.
     Expired,
     /// The transaction may have committed, or may still commit.
     Unknown,
-    /// The transaction is aborted. A missing answer never proves an abort: only the planted bug M21 returns this variant. The bug is
-    /// planted here so that the client and the simulator share it.
+    /// The transaction is aborted. A missing answer never proves an abort: only the planted bug M21 returns
+    /// this variant. The bug is planted here so that the client and the simulator share it.
     Aborted,
 }
 
@@ -57,7 +60,8 @@ impl CallEnd {
     pub fn of(earlier: EarlierCall, reach: Reach, refusal: Option<LastRefusal>) -> Self {
         use EarlierCall::{Join, None as First, SameKey};
         match (refusal, reach, earlier) {
-            // The id is new, so no earlier call can have used it. It looks expired only because a clock is wrong.
+            // The id is new, so no earlier call can have used it. It looks expired only because a clock is
+            // wrong.
             (Some(LastRefusal::Expired), Reach::Unsent | Reach::Refused, First | SameKey) => Self::Refused,
             (Some(LastRefusal::Expired), _, _) => Self::Expired,
             (Some(LastRefusal::Permanent), Reach::Unsent | Reach::Refused, _) => Self::Refused,

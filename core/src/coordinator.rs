@@ -1,8 +1,9 @@
-//! Rules of a coordinator node around its [`Transaction`](crate::Transaction)s. The node's driver and all simulations call
-//! these functions, and execute the returned steps.
+//! Rules of a coordinator node around its [`Transaction`](crate::Transaction)s. The node's driver and all
+//! simulations call these functions, and execute the returned steps.
 //!
-//! [`Node`] is the state that the rules read: the node's applied table, active transactions, clocks and limits. A node's replica may lag,
-//! so a rule whose result depends on the latest state requests a read barrier first.
+//! [`Node`] is the state that the rules read: the node's applied table, active transactions, clocks and
+//! limits. A node's replica may lag, so a rule whose result depends on the latest state requests a read
+//! barrier first.
 
 mod answer;
 mod audit_clock;
@@ -66,12 +67,13 @@ pub trait Node {
 pub enum Freshness {
     /// The read may be stale: other nodes may have applied later entries.
     Applied,
-    /// A read barrier after the request's arrival has confirmed that this node leads and has applied all earlier entries.
+    /// A read barrier after the request's arrival has confirmed that this node leads and has applied all
+    /// earlier entries.
     Confirmed,
 }
 
-/// Whether all members are registered. `false` means that a member is missing from a table that may be stale. A missing member is refused
-/// only after a read barrier, because initiators treat that refusal as final.
+/// Whether all members are registered. `false` means that a member is missing from a table that may be stale.
+/// A missing member is refused only after a read barrier, because initiators treat that refusal as final.
 fn are_registered<N: Node>(node: &N, members: &Members, table: Freshness) -> Result<bool, N::Error> {
     for participant in members {
         if !node.table().is_registered(participant)? {

@@ -4,7 +4,8 @@ use std::fmt;
 
 use crate::{Members, ParticipantId};
 
-/// The irrevocable outcome of a transaction. It exists once its record in the decision table is durable on a quorum (R1, R2).
+/// The irrevocable outcome of a transaction. It exists once its record in the decision table is durable on a
+/// quorum (R1, R2).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision {
     /// Every member voted Yes or ReadOnly: all effects are applied.
@@ -55,8 +56,8 @@ pub enum AbortReason {
     },
     /// The initiator or an operator requested the abort.
     Requested,
-    /// Presumed abort: the transaction is closed without a record (R7), or its record is for another request (R12). So this request has
-    /// not committed, and never will.
+    /// Presumed abort: the transaction is closed without a record (R7), or its record is for another request
+    /// (R12). So this request has not committed, and never will.
     Presumed,
 }
 
@@ -64,8 +65,8 @@ pub enum AbortReason {
 pub const BUSY: &str = "busy:";
 
 impl AbortReason {
-    /// Whether the same request may succeed later, as a new transaction with a new idempotency key: a member was unreachable, slow
-    /// or [`BUSY`], and none has refused its operation.
+    /// Whether the same request may succeed later, as a new transaction with a new idempotency key: a member
+    /// was unreachable, slow or [`BUSY`], and none has refused its operation.
     pub fn may_succeed_later(&self) -> bool {
         match self {
             Self::VotedNo { reason, .. } => {

@@ -1,7 +1,9 @@
-//! Holds: resources that a service reserves for a customer before a transaction exists, such as the goods in a cart.
+//! Holds: resources that a service reserves for a customer before a transaction exists, such as the goods in
+//! a cart.
 //!
-//! A hold has a time to live, after which its service may release it. A transaction takes over holds by promising them. A promised hold
-//! does not expire: only the transaction's decision ends it (R3). After an abort the customer keeps the holds.
+//! A hold has a time to live, after which its service may release it. A transaction takes over holds by
+//! promising them. A promised hold does not expire: only the transaction's decision ends it (R3). After an
+//! abort the customer keeps the holds.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,15 +39,16 @@ impl Hold {
         self.promised_by.is_none()
     }
 
-    /// Whether this transaction may promise the hold. An overdue hold may still be promised, as long as the service has not released it
-    /// (R8).
+    /// Whether this transaction may promise the hold. An overdue hold may still be promised, as long as the
+    /// service has not released it (R8).
     pub fn may_be_promised_by(self, transaction: TransactionId) -> bool {
         self.promised_by.is_none_or(|other| other == transaction)
     }
 }
 
 impl HoldId {
-    /// The vote on a transaction that takes over this hold. `found` is the hold's state, read under a lock, or `None` if it is missing.
+    /// The vote on a transaction that takes over this hold. `found` is the hold's state, read under a lock,
+    /// or `None` if it is missing.
     pub fn vote(&self, found: Option<Hold>, transaction: TransactionId) -> Vote {
         match found {
             Some(hold) if hold.may_be_promised_by(transaction) => Vote::Yes,
@@ -54,7 +57,8 @@ impl HoldId {
         }
     }
 
-    /// A placeholder transaction id for calls that create or release the hold outside a transaction. No real transaction has it.
+    /// A placeholder transaction id for calls that create or release the hold outside a transaction. No real
+    /// transaction has it.
     pub fn placeholder_transaction(&self) -> TransactionId {
         let hash = Sha256::digest(self.as_str());
         let bits = hash

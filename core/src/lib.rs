@@ -1,28 +1,32 @@
 //! The two-phase commit protocol of Unanimo as pure state machines, for coordinators and participants.
 //!
-//! This crate does no IO. Inputs and the time are arguments, effects are return values, and the driver (the coordinator or participant
-//! crate) executes the effects **in order**: a forced write completes before the next effect starts. The state machines are deterministic,
-//! so tests can replay every run and explore every interleaving.
+//! This crate does no IO. Inputs and the time are arguments, effects are return values, and the driver (the
+//! coordinator or participant crate) executes the effects **in order**: a forced write completes before the
+//! next effect starts. The state machines are deterministic, so tests can replay every run and explore every
+//! interleaving.
 //!
-//! * [`Transaction`] is one transaction at the coordinator: it collects votes, proposes a decision, and delivers it until every
-//!   member has acknowledged. `Preparing → Deciding → Completing → Ended`.
-//! * [`table`] is the replicated decision table, a write-once register for each transaction: the first decision
-//!   applied wins, and every later proposal gets the stored decision as its result (R1).
-//! * [`coordinator`] has the node-wide rules of a coordinator: requests, idempotency keys, inquiries, cluster time.
-//! * [`Branch`] is the part of a transaction at one participant: `Unknown → Preparing → Promising → Prepared →
-//!   Committing → Recording → Finished`, or through `Aborting`. An interactive transaction starts with
+//! * [`Transaction`] is one transaction at the coordinator: it collects votes, proposes a decision, and
+//!   delivers it until every member has acknowledged. `Preparing → Deciding → Completing → Ended`.
+//! * [`table`] is the replicated decision table, a write-once register for each transaction: the first
+//!   decision applied wins, and every later proposal gets the stored decision as its result (R1).
+//! * [`coordinator`] has the node-wide rules of a coordinator: requests, idempotency keys, inquiries, cluster
+//!   time.
+//! * [`Branch`] is the part of a transaction at one participant: `Unknown → Preparing → Promising → Prepared
+//!   → Committing → Recording → Finished`, or through `Aborting`. An interactive transaction starts with
 //!   `Joining → Joined` and continues with `Preparing`.
 //! * [`participant`] has the participant-wide policies, which span branches.
 //! * [`access`] has the roles of callers, and the policy that defines which role may make which call.
-//! * [`Record`] is a record of a participant's journal; [`participant::Recovery`] rebuilds branches from records.
+//! * [`Record`] is a record of a participant's journal; [`participant::Recovery`] rebuilds branches from
+//!   records.
 //! * [`BatchBackoff`] suspends batching on contended rows, for database adapters.
 //!
-//! The rules R1-R14 that comments cite are explained in `docs/protocol.md`. The protocol is two-phase commit
-//! with presumed abort (Mohan, Lindsay and Obermarck, *Transaction Management in the R\* Distributed Database
-//! Management System*, 1986), with the decision in a replicated register as in Gray and Lamport, *Consensus on
-//! Transaction Commit*, 2006.
+//! The rules R1-R14 that comments cite are explained in `docs/internals/protocol.md`. The protocol is
+//! two-phase commit with presumed abort (Mohan, Lindsay and Obermarck, *Transaction Management in the R\*
+//! Distributed Database Management System*, 1986), with the decision in a replicated register as in Gray and
+//! Lamport, *Consensus on Transaction Commit*, 2006.
 //!
-//! Out of scope: the drivers implement timers and retries, and the resource managers isolate transactions from each other.
+//! Out of scope: the drivers implement timers and retries, and the resource managers isolate transactions
+//! from each other.
 
 pub mod access;
 mod batch_backoff;

@@ -1,13 +1,13 @@
 //! Planted bugs (mutants), which prove that the tests find such bugs. A default build never contains them.
 //!
-//! Each mutant is a line or two beside the rule that it breaks, behind [`is_on`]. Without the feature `mutants`, which is off by default,
-//! [`is_on`] is the constant `false`, and no mutant is compiled. With the feature, a program contains all mutants, and `plant` enables at
-//! most one, at the start of the process.
+//! Each mutant is a line or two beside the rule that it breaks, behind [`is_on`]. Without the feature
+//! `mutants`, which is off by default, [`is_on`] is the constant `false`, and no mutant is compiled. With the
+//! feature, a program contains all mutants, and `plant` enables at most one, at the start of the process.
 
 use std::sync::OnceLock;
 
-/// A planted bug. `jepsen-style-tests/README.md` covers the M mutants. The F mutants are for the full-stack simulation: see
-/// `testing/full-stack/README.md`.
+/// A planted bug. `jepsen-style-tests/README.md` covers the M mutants. The F mutants are for the full-stack
+/// simulation: see `testing/full-stack/README.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs, reason = "`breaks` describes each variant")]
 pub enum Mutant {

@@ -1,7 +1,7 @@
 //! The members' reports about their promises, in a transaction that a lost cluster may have decided.
 //!
-//! The votes alone cannot decide such a transaction: a read-only member that has forgotten it votes No even if the others have committed.
-//! So the leader decides by the reports.
+//! The votes alone cannot decide such a transaction: a read-only member that has forgotten it votes No even
+//! if the others have committed. So the leader decides by the reports.
 
 use std::collections::BTreeMap;
 
@@ -57,9 +57,11 @@ impl PromiseReports {
             .any(|report| *report == PromiseReport::State(PromiseState::Committed))
     }
 
-    /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have inquired about the transaction.
+    /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have
+    /// inquired about the transaction.
     pub fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
-        // The lost cluster may have committed the other request, and a record of this one would keep that request's members in doubt.
+        // The lost cluster may have committed the other request, and a record of this one would keep that
+        // request's members in doubt.
         if self
             .0
             .values()
@@ -69,9 +71,11 @@ impl PromiseReports {
         }
         members.iter().all(|member| match self.0.get(member) {
             Some(PromiseReport::State(state)) => *state == PromiseState::InDoubt,
-            // A participant of an earlier version is a single process, so its inquiry proves that it has not committed.
+            // A participant of an earlier version is a single process, so its inquiry proves that it has not
+            // committed.
             Some(PromiseReport::Absent) => inquired.contains(member),
-            // The member has no vote on this request. An inquiry would prove nothing: another of its processes may have committed.
+            // The member has no vote on this request. An inquiry would prove nothing: another of its
+            // processes may have committed.
             None | Some(PromiseReport::OtherRequest) => false,
         })
     }

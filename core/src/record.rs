@@ -34,17 +34,17 @@ pub enum Record {
         /// The generation that this start begins.
         generation: Generation,
     },
-    /// The cluster has confirmed that no records of earlier generations are missing. Precedes every promise of this generation: see
-    /// [`RegistrationPosition`].
+    /// The cluster has confirmed that no records of earlier generations are missing. Precedes every promise
+    /// of this generation: see [`RegistrationPosition`].
     Registered {
         /// The confirmed generation.
         generation: Generation,
         /// The cluster's identity, if it has one.
         identity: Option<ClusterIdentity>,
     },
-    /// Transactions below `below` are closed (R7). Once this record is durable, ended branches may be forgotten and the journal truncated.
-    /// Replay does not need the truncated Started and Registered records, because this record repeats their facts and only a registered
-    /// generation writes it.
+    /// Transactions below `below` are closed (R7). Once this record is durable, ended branches may be
+    /// forgotten and the journal truncated. Replay does not need the truncated Started and Registered
+    /// records, because this record repeats their facts and only a registered generation writes it.
     Closed {
         /// The participant's cluster, which never changes (R11).
         cluster: ClusterId,
@@ -64,7 +64,8 @@ pub enum Record {
         /// Hash of the committed request.
         request_hash: RequestHash,
     },
-    /// A tombstone: the branch holds nothing and never will (R4). Losing it in a crash costs time, not safety.
+    /// A tombstone: the branch holds nothing and never will (R4). Losing it in a crash costs time, not
+    /// safety.
     Aborted {
         /// The transaction whose branch aborted.
         transaction: TransactionId,
@@ -80,7 +81,8 @@ impl Record {
     }
 }
 
-/// Contradictory records: files were edited, or mixed up with those of another participant. The participant must not start.
+/// Contradictory records: files were edited, or mixed up with those of another participant. The participant
+/// must not start.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the records of transaction {transaction} contradict each other: {found} after {known}")]
 pub struct Contradiction {
@@ -92,11 +94,11 @@ pub struct Contradiction {
     pub found: &'static str,
 }
 
-/// The journal position with which a participant registers (R11): the end of the journal before the first start that the cluster has not
-/// confirmed.
+/// The journal position with which a participant registers (R11): the end of the journal before the first
+/// start that the cluster has not confirmed.
 ///
-/// Records of unconfirmed starts must not count: they could fill the positions of lost promises, and make a truncated journal look
-/// complete.
+/// Records of unconfirmed starts must not count: they could fill the positions of lost promises, and make a
+/// truncated journal look complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegistrationPosition {
     unconfirmed_from: Option<Position>,

@@ -1,7 +1,8 @@
 //! The leader's reply to a `Register`, and what the participant may conclude from it (R11).
 //!
-//! The [decision table](crate::table) refuses any position below the highest that it has recorded. A refused call either comes from an old
-//! copy of the data or was overtaken by a vote. Only the participant's journal can distinguish the two cases.
+//! The [decision table](crate::table) refuses any position below the highest that it has recorded. A refused
+//! call either comes from an old copy of the data or was overtaken by a vote. Only the participant's journal
+//! can distinguish the two cases.
 
 use std::cmp::Ordering;
 
@@ -31,15 +32,18 @@ pub enum RegistrationReply {
 /// The conclusion from a reply about the participant's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RegistrationVerdict {
-    /// The cluster has the generation and the addresses, and the journal has every position that the cluster has seen.
+    /// The cluster has the generation and the addresses, and the journal has every position that the cluster
+    /// has seen.
     Confirmed,
     /// The journal has advanced since the refused call, so a retry may succeed.
     Overtaken,
-    /// A shared journal has changed its generation or reports a lower position, so the reply does not describe it.
+    /// A shared journal has changed its generation or reports a lower position, so the reply does not
+    /// describe it.
     Inconclusive,
     /// The cluster has refused the current witness: it knows another generation or another copy of the data.
     Refused,
-    /// The journal lacks this position of its own generation. The participant must not retry, because new records would hide the gap.
+    /// The journal lacks this position of its own generation. The participant must not retry, because new
+    /// records would hide the gap.
     MissingPosition(Position),
 }
 
@@ -60,8 +64,8 @@ impl RegistrationReply {
         }
     }
 
-    /// Interprets the reply. `current` is the witness that the participant would offer next. The caller must read it after the reply has
-    /// arrived.
+    /// Interprets the reply. `current` is the witness that the participant would offer next. The caller must
+    /// read it after the reply has arrived.
     pub fn verdict(self, offered: Witness, current: Witness) -> RegistrationVerdict {
         match self {
             Self::LaterPosition(_) if current.generation != offered.generation => {
@@ -81,14 +85,14 @@ impl RegistrationReply {
     }
 }
 
-/// Interprets the reply [`Outdated`](RegistrationReply::Outdated) for a process that shares its journal. `current` and `is_confirmed`
-/// describe the journal after the reply has arrived.
+/// Interprets the reply [`Outdated`](RegistrationReply::Outdated) for a process that shares its journal.
+/// `current` and `is_confirmed` describe the journal after the reply has arrived.
 pub fn shared_refusal_verdict(offered: Witness, current: Witness, is_confirmed: bool) -> RegistrationVerdict {
     match RegistrationReply::Outdated.verdict(offered, current) {
         // Only a confirmed generation has votes that can overtake the call.
         RegistrationVerdict::Overtaken if is_confirmed => RegistrationVerdict::Overtaken,
-        // The cluster has refused the position at which the generation began. If the witness differs, another process has begun a new
-        // generation.
+        // The cluster has refused the position at which the generation began. If the witness differs, another
+        // process has begun a new generation.
         RegistrationVerdict::Refused if !is_confirmed => RegistrationVerdict::Refused,
         _ => RegistrationVerdict::Inconclusive,
     }

@@ -1,10 +1,12 @@
 //! Decides when a new generation of a participant may replace the registered one.
 //!
-//! A copy of a participant's data, such as a database dump in a staging environment, starts with a higher generation and a complete
-//! journal, so the decision table would register it, and fence the original. So the leader first probes the registered addresses, and the
-//! new generation waits while a process of the registered one answers and can write to its database.
+//! A copy of a participant's data, such as a database dump in a staging environment, starts with a higher
+//! generation and a complete journal, so the decision table would register it, and fence the original. So the
+//! leader first probes the registered addresses, and the new generation waits while a process of the
+//! registered one answers and can write to its database.
 //!
-//! This protects availability, and depends on timeouts. Safety rests on R11 alone: the votes of only one generation count.
+//! This protects availability, and depends on timeouts. Safety rests on R11 alone: the votes of only one
+//! generation count.
 
 use std::time::Duration;
 
@@ -12,11 +14,12 @@ use crate::Generation;
 use crate::mutants::{self, Mutant};
 use crate::table::Witness;
 
-/// How long a new generation waits for a registered process that has never answered a probe. It delays a participant that has moved from a
-/// dead machine to another address.
+/// How long a new generation waits for a registered process that has never answered a probe. It delays a
+/// participant that has moved from a dead machine to another address.
 const SILENT_AT_FIRST: Duration = Duration::from_secs(5);
 
-/// How long it waits for a process that has answered earlier. A copy retries for as long as it runs, and must not get in through a pause.
+/// How long it waits for a process that has answered earlier. A copy retries for as long as it runs, and must
+/// not get in through a pause.
 const SILENT_AFTER_ANSWER: Duration = Duration::from_secs(30);
 
 /// The number of waiting generations that the leader remembers for an operator (R14).
@@ -42,12 +45,14 @@ pub enum Obstacle {
     Silent(usize),
 }
 
-/// Whether the table would replace the `registered` generation by the `offered` one, so that the registered processes are probed first.
+/// Whether the table would replace the `registered` generation by the `offered` one, so that the registered
+/// processes are probed first.
 pub fn would_replace(registered: Witness, offered: Witness) -> bool {
     offered.generation > registered.generation && offered.position >= registered.position
 }
 
-/// What a leader knows about the would-be successors of one registered generation. A new leader starts afresh.
+/// What a leader knows about the would-be successors of one registered generation. A new leader starts
+/// afresh.
 #[derive(Clone, Debug)]
 pub struct Succession {
     registered: Generation,
@@ -99,7 +104,8 @@ impl Succession {
             return Ok(());
         }
         let find = |wanted| probes.iter().position(|probe| *probe == wanted);
-        // A registered process that has just restarted has a higher generation, which it is about to register.
+        // A registered process that has just restarted has a higher generation, which it is about to
+        // register.
         let is_rival = |probe: &ProbeResult| matches!(*probe, ProbeResult::Writes(one) if one >= self.registered && one != offered);
         let obstacle = match (probes.iter().position(is_rival), find(ProbeResult::Silent)) {
             (Some(running), _) => {

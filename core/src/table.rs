@@ -1,15 +1,17 @@
-//! The replicated decision table: a write-once register for each transaction (R1), the registrations of participants, the watermark
-//! below which transactions are closed (R7), the bindings of idempotency keys (R12), the settings of the cluster, the audit trail, and the
-//! revoked certificates.
+//! The replicated decision table: a write-once register for each transaction (R1), the registrations of
+//! participants, the watermark below which transactions are closed (R7), the bindings of idempotency keys
+//! (R12), the settings of the cluster, the audit trail, and the revoked certificates.
 //!
-//! Every replica applies the same [`Command`]s in the same order with [`apply`], and so has the same table. Commands are idempotent and
-//! monotone: a replica that restarts from an older durable state replays the log over it, and ends in the same table. This relies on the
-//! order of the leaders' proposals: they propose an acknowledgement only after its decision, a `Forget` only after the watermark has passed
-//! the transaction, and a `Bind` or `Release` only if the table allows it.
+//! Every replica applies the same [`Command`]s in the same order with [`apply`], and so has the same table.
+//! Commands are idempotent and monotone: a replica that restarts from an older durable state replays the log
+//! over it, and ends in the same table. This relies on the order of the leaders' proposals: they propose an
+//! acknowledgement only after its decision, a `Forget` only after the watermark has passed the transaction,
+//! and a `Bind` or `Release` only if the table allows it.
 //!
-//! Replicas never replay an entry over the effects of *later* entries. Such a replay could change the table in two cases. If two requests
-//! bound one key concurrently and the first transaction was then forgotten, the replay would bind the key to the refused request. The
-//! replay would also restore a revocation that an operator has undone, or that the limit refused.
+//! Replicas never replay an entry over the effects of *later* entries. Such a replay could change the table
+//! in two cases. If two requests bound one key concurrently and the first transaction was then forgotten, the
+//! replay would bind the key to the refused request. The replay would also restore a revocation that an
+//! operator has undone, or that the limit refused.
 
 mod audit;
 mod audit_trail;
@@ -56,14 +58,15 @@ pub trait View {
     /// The registration of a participant, if it has ever registered.
     fn registration(&self, participant: &ParticipantId) -> Result<Option<RegistryEntry>, Self::Error>;
 
-    /// Whether a participant is registered and has not been removed. Hot path, as is [`witness`](Self::witness).
+    /// Whether a participant is registered and has not been removed. Hot path, as is
+    /// [`witness`](Self::witness).
     fn is_registered(&self, participant: &ParticipantId) -> Result<bool, Self::Error> {
         let known = self.registration(participant)?;
         Ok(known.is_some_and(|known| !known.is_removed()))
     }
 
-    /// The highest known generation and journal position of a participant, if it has ever registered. Hot path: read for each
-    /// member of each decision.
+    /// The highest known generation and journal position of a participant, if it has ever registered. Hot
+    /// path: read for each member of each decision.
     fn witness(&self, participant: &ParticipantId) -> Result<Option<Witness>, Self::Error> {
         Ok(self.registration(participant)?.map(|known| known.witness))
     }
@@ -84,7 +87,8 @@ pub trait View {
     fn revoked(&self) -> Result<BTreeMap<SerialNumber, Revocation>, Self::Error>;
 }
 
-/// Applies one command: returns the changes of the table, and the result for the proposer. Pure except for the reads.
+/// Applies one command: returns the changes of the table, and the result for the proposer. Pure except for
+/// the reads.
 pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, CommandResult), V::Error> {
     match command {
         Command::Decide(proposal) => decide(view, proposal),
@@ -111,7 +115,8 @@ pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, Comma
     }
 }
 
-/// Whether the cluster has reached a level. Until it has, commands must have the same effect as on nodes of earlier versions.
+/// Whether the cluster has reached a level. Until it has, commands must have the same effect as on nodes of
+/// earlier versions.
 fn has_reached<V: View>(view: &V, level: Level) -> Result<bool, V::Error> {
     Ok(view.settings()?.is_some_and(|settings| settings.level >= level))
 }
@@ -162,10 +167,11 @@ fn raise_witness<V: View>(
     participant: &ParticipantId,
     witness: Witness,
 ) -> Result<Option<Change>, V::Error> {
-    // Only a witness of the registered generation raises the position. A witness of a later generation would make that generation's pending
-    // registration look outdated. A witness of an earlier generation is not needed, because the later registration proved that no
-    // decided promise is missing. It could also do harm: an abort may carry the witness of a vote that the participant has lost, which
-    // would make the next registration look outdated.
+    // Only a witness of the registered generation raises the position. A witness of a later generation would
+    // make that generation's pending registration look outdated. A witness of an earlier generation is not
+    // needed, because the later registration proved that no decided promise is missing. It could also do
+    // harm: an abort may carry the witness of a vote that the participant has lost, which would make the next
+    // registration look outdated.
     let known = view.witness(participant)?;
     let known = known.filter(|known| witness.generation == known.generation);
     let highest = known.map(|known| known.highest(witness));
@@ -174,8 +180,9 @@ fn raise_witness<V: View>(
         .map(|highest| Change::Witness(participant.clone(), highest)))
 }
 
-/// The participants that have registered a later generation than that of their witness. A superseded witness stays superseded, because
-/// generations only rise. So the table does not depend on how often a replica replays the log.
+/// The participants that have registered a later generation than that of their witness. A superseded witness
+/// stays superseded, because generations only rise. So the table does not depend on how often a replica
+/// replays the log.
 fn superseded_participants<V: View>(
     view: &V,
     witnesses: &BTreeMap<ParticipantId, Witness>,
@@ -197,8 +204,8 @@ fn acknowledge<V: View>(
     witnesses: &BTreeMap<ParticipantId, Witness>,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let mut changes = Vec::new();
-    // A participant that has restarted since it acknowledged may run on a copy of its data that lacks the decision. Its acknowledgement is
-    // ignored, so it gets the decision again.
+    // A participant that has restarted since it acknowledged may run on a copy of its data that lacks the
+    // decision. Its acknowledgement is ignored, so it gets the decision again.
     let superseded = superseded_participants(view, witnesses)?;
     let current: Members = if superseded.is_empty() {
         participants.clone()
@@ -234,8 +241,8 @@ fn acknowledge<V: View>(
             );
         }
     }
-    // The cluster cannot redeliver a decision that it has forgotten, so it must refuse the registration of an older copy of the
-    // participant's data (R7).
+    // The cluster cannot redeliver a decision that it has forgotten, so it must refuse the registration of an
+    // older copy of the participant's data (R7).
     for (participant, witness) in witnesses
         .iter()
         .filter(|(member, _)| acknowledged.contains(*member))
@@ -280,8 +287,8 @@ fn configure<V: View>(view: &V, setting: Setting) -> Result<(Vec<Change>, Comman
     Ok((changed.into_iter().collect(), CommandResult::Configured(settings)))
 }
 
-/// Removes the address of a participant. The table keeps its witness, because the participant may restart on a copy of its data, and its
-/// votes may still be in flight (R11).
+/// Removes the address of a participant. The table keeps its witness, because the participant may restart on
+/// a copy of its data, and its votes may still be in flight (R11).
 fn unregister<V: View>(
     view: &V,
     participant: &ParticipantId,
@@ -326,12 +333,14 @@ fn register<V: View>(
         ));
     };
     let refused = match new.witness.generation.cmp(&known.witness.generation) {
-        // Each start raises the generation, and the journal must extend to the position of every known vote. Otherwise records are missing.
+        // Each start raises the generation, and the journal must extend to the position of every known vote.
+        // Otherwise records are missing.
         Ordering::Less => true,
         Ordering::Greater => new.witness.position < known.witness.position,
-        // Accepts a retry, or the registration of another process that shares the journal. Refuses any other change of address, which
-        // indicates a second copy of the data. Also refuses a shorter journal: that registration either comes from a copy with the same
-        // number of starts, or is delayed and would restore earlier addresses of a shared journal.
+        // Accepts a retry, or the registration of another process that shares the journal. Refuses any other
+        // change of address, which indicates a second copy of the data. Also refuses a shorter journal: that
+        // registration either comes from a copy with the same number of starts, or is delayed and would
+        // restore earlier addresses of a shared journal.
         Ordering::Equal => {
             let is_late = new.witness.position < known.witness.position;
             let is_shared = matches!(new.addresses, Addresses::Shared(_));

@@ -1,8 +1,8 @@
 //! State machine of a transaction at the coordinator.
 //!
-//! The driver runs one [`Transaction`] for each id, on the leader only. That is an optimization: if two leaders run the same id,
-//! the decision table accepts a single decision (R1), and members only get decisions from the table (R2). So a leader may crash,
-//! stall or be deposed at any step.
+//! The driver runs one [`Transaction`] for each id, on the leader only. That is an optimization: if two
+//! leaders run the same id, the decision table accepts a single decision (R1), and members only get decisions
+//! from the table (R2). So a leader may crash, stall or be deposed at any step.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -80,14 +80,15 @@ pub enum TransactionInput {
     AbortRequested,
     /// The table has a decision for this id: the proposed one, or an earlier one.
     DecisionRecorded(DecisionRecord),
-    /// The table rejected the proposed Commit, because these members have restarted since they voted. They must repeat their votes
-    /// (R11).
+    /// The table rejected the proposed Commit, because these members have restarted since they voted. They
+    /// must repeat their votes (R11).
     PromisesSuperseded {
         /// The members whose votes are void.
         participants: Members,
     },
-    /// A member has applied the Commit: readers see its effects, which a crash may still undo. The delivery continues, and nothing is
-    /// recorded, because only an acknowledgement lets the cluster forget the decision (R7).
+    /// A member has applied the Commit: readers see its effects, which a crash may still undo. The delivery
+    /// continues, and nothing is recorded, because only an acknowledgement lets the cluster forget the
+    /// decision (R7).
     Applied {
         /// The sender of the notice.
         participant: ParticipantId,
@@ -113,11 +114,14 @@ pub enum TransactionEffect {
         /// What the member of an interactive transaction must hold.
         receipt: Option<Box<Receipt>>,
     },
-    /// Propose a decision to the table, and continue with the recorded one. No message may contain a decision before it is recorded.
+    /// Propose a decision to the table, and continue with the recorded one. No message may contain a decision
+    /// before it is recorded.
     Decide(Proposal),
-    /// Answer the initiator. After a Commit, the answer may [wait for the members](crate::coordinator::AnswerWhen).
+    /// Answer the initiator. After a Commit, the answer may [wait for the
+    /// members](crate::coordinator::AnswerWhen).
     Answer(Decision),
-    /// Report a mismatch: the id belongs to another request, and the initiator's request has no effect, now or later.
+    /// Report a mismatch: the id belongs to another request, and the initiator's request has no effect, now
+    /// or later.
     AnswerMismatch {
         /// The hash of the request that owns the id.
         stored: RequestHash,
@@ -129,7 +133,8 @@ pub enum TransactionEffect {
         /// The outcome that the table has recorded.
         decision: Decision,
     },
-    /// Propose this command, which records the acknowledgements. If the proposal is lost, the decision is redelivered.
+    /// Propose this command, which records the acknowledgements. If the proposal is lost, the decision is
+    /// redelivered.
     RecordAcknowledged(Command),
     /// The input had no effect, for this reason.
     Ignored(IgnoreReason),
@@ -175,7 +180,8 @@ impl Transaction {
         )
     }
 
-    /// Starts the commit of an interactive transaction, whose members have received their operations from the application.
+    /// Starts the commit of an interactive transaction, whose members have received their operations from the
+    /// application.
     pub fn interactive(
         id: TransactionId,
         members: Members,
@@ -192,7 +198,8 @@ impl Transaction {
         (Self::preparing(id, request_hash, members, deadline), effects)
     }
 
-    /// Starts a transaction that an earlier leader left undecided (R6). A member that never saw its operation or its receipt votes No.
+    /// Starts a transaction that an earlier leader left undecided (R6). A member that never saw its operation
+    /// or its receipt votes No.
     pub fn adopted(
         id: TransactionId,
         request_hash: RequestHash,
@@ -249,15 +256,17 @@ impl Transaction {
         }
     }
 
-    /// Defers the decision after a No until all other members have voted, or until the deadline. Use this only for a transaction that a
-    /// lost cluster may have decided: its abort has to be [proven](crate::coordinator::check_decision), and a member without a vote may
-    /// have promised. If one member has committed, the decision is Commit. That Commit also waits for all votes, which identify the
+    /// Defers the decision after a No until all other members have voted, or until the deadline. Use this
+    /// only for a transaction that a lost cluster may have decided: its abort has to be
+    /// [proven](crate::coordinator::check_decision), and a member without a vote may have promised. If one
+    /// member has committed, the decision is Commit. That Commit also waits for all votes, which identify the
     /// read-only members that must not receive it.
     pub fn await_all_votes(&mut self) {
         self.reports = Some(PromiseReports::default());
     }
 
-    /// The voters' reports about their promises. Empty unless the transaction [awaits all votes](Self::await_all_votes).
+    /// The voters' reports about their promises. Empty unless the transaction [awaits all
+    /// votes](Self::await_all_votes).
     pub fn reports(&self) -> PromiseReports {
         self.reports.clone().unwrap_or_default()
     }
@@ -302,8 +311,9 @@ impl Transaction {
         &self.applied
     }
 
-    /// The command that records the acknowledgements so far. The driver proposes it when it defers the remaining deliveries to a later run,
-    /// which then skips the members that have acknowledged. None if no member has acknowledged, or all have.
+    /// The command that records the acknowledgements so far. The driver proposes it when it defers the
+    /// remaining deliveries to a later run, which then skips the members that have acknowledged. None if no
+    /// member has acknowledged, or all have.
     pub fn acknowledged_so_far(&self) -> Option<Command> {
         let TransactionPhase::Completing { unacknowledged, .. } = &self.phase else {
             return None;
@@ -392,8 +402,8 @@ impl Transaction {
                 };
                 self.decide(Decision::Abort(reason), now)
             }
-            // The deadline bounds the voting phase only: a proposed decision may already be recorded, and a recorded one is always
-            // delivered.
+            // The deadline bounds the voting phase only: a proposed decision may already be recorded, and a
+            // recorded one is always delivered.
             TransactionPhase::Deciding { .. }
             | TransactionPhase::Completing { .. }
             | TransactionPhase::Ended { .. } => {
@@ -449,8 +459,8 @@ impl Transaction {
 
     fn handle_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
         match &self.phase {
-            // The table may have a decision while members still vote: another leader decided, or the initiator requested an abort through
-            // another node. The recorded decision is final.
+            // The table may have a decision while members still vote: another leader decided, or the
+            // initiator requested an abort through another node. The recorded decision is final.
             TransactionPhase::Preparing { .. } | TransactionPhase::Deciding { .. } => {
                 self.adopt_record(record)
             }
@@ -469,7 +479,8 @@ impl Transaction {
         }
     }
 
-    /// Requests the votes of these members again, without operations: a member that has lost its promise must vote No.
+    /// Requests the votes of these members again, without operations: a member that has lost its promise must
+    /// vote No.
     fn handle_superseded_promises(&mut self, participants: &Members) -> Vec<TransactionEffect> {
         let TransactionPhase::Deciding {
             proposed: Decision::Commit,
@@ -499,9 +510,10 @@ impl Transaction {
 
     fn adopt_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
         if !record.is_for(self.request_hash) {
-            // The id belongs to another request, so this request can never commit. The leader delivers no Abort, because an Abort names
-            // only the id and would reach members that promised for the other request. Members that promised for this request get their
-            // Abort by an inquiry, which carries the request hash.
+            // The id belongs to another request, so this request can never commit. The leader delivers no
+            // Abort, because an Abort names only the id and would reach members that promised for the other
+            // request. Members that promised for this request get their Abort by an inquiry, which carries
+            // the request hash.
             self.phase = TransactionPhase::Ended {
                 decision: record.decision_for(self.request_hash),
             };
@@ -512,8 +524,9 @@ impl Transaction {
         let unacknowledged = if record.request_hash == self.request_hash {
             record.unacknowledged
         } else {
-            // An abort without a request hash names only the members that its initiator knew, but others may have promised, too. The Abort
-            // applies to all members, because nothing else was decided under this id.
+            // An abort without a request hash names only the members that its initiator knew, but others may
+            // have promised, too. The Abort applies to all members, because nothing else was decided under
+            // this id.
             self.members.clone()
         };
         let mut effects = vec![TransactionEffect::Answer(record.decision.clone())];
@@ -589,8 +602,8 @@ impl Transaction {
         if !unacknowledged.is_empty() && !majority_suffices {
             return Vec::new();
         }
-        // One command records the acknowledgements of all members. If the leader crashes before that, the next one redelivers the decision,
-        // which is idempotent.
+        // One command records the acknowledgements of all members. If the leader crashes before that, the
+        // next one redelivers the decision, which is idempotent.
         self.phase = TransactionPhase::Ended {
             decision: decision.clone(),
         };

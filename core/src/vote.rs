@@ -6,16 +6,20 @@ use std::fmt;
 use crate::mutants::{self, Mutant};
 use crate::{Members, ParticipantId};
 
-/// The vote of a branch, in the reply to `Prepare`. The services of the database adapters also return one for each operation.
+/// The vote of a branch, in the reply to `Prepare`. The services of the database adapters also return one for
+/// each operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Vote {
-    /// Ready to commit. A branch's Yes is a promise: the Prepared record is durable, and only the decision releases it (R3).
+    /// Ready to commit. A branch's Yes is a promise: the Prepared record is durable, and only the decision
+    /// releases it (R3).
     Yes,
-    /// The branch only read, and takes no part in phase two. Its locks are released, and any changes are rolled back.
+    /// The branch only read, and takes no part in phase two. Its locks are released, and any changes are
+    /// rolled back.
     ReadOnly,
     /// Refused, permanently (R4). Its changes are rolled back.
     No {
-        /// The reason for the initiator, such as "sold out". The prefix "busy:" means that a retry as a new transaction may succeed.
+        /// The reason for the initiator, such as "sold out". The prefix "busy:" means that a retry as a new
+        /// transaction may succeed.
         reason: String,
     },
 }
@@ -77,8 +81,8 @@ impl Tally {
         }
     }
 
-    /// Counts a vote, and returns whether the tally changed. A No overrides a Yes of the same member, regardless of their order. A Yes is a
-    /// promise, so a later ReadOnly does not replace it.
+    /// Counts a vote, and returns whether the tally changed. A No overrides a Yes of the same member,
+    /// regardless of their order. A Yes is a promise, so a later ReadOnly does not replace it.
     pub fn count(&mut self, participant: &ParticipantId, vote: Vote) -> bool {
         let Some(counted) = self.votes.get_mut(participant) else {
             return false;
@@ -99,7 +103,8 @@ impl Tally {
         }
     }
 
-    /// Removes the votes of these members, because they voted in an earlier generation and may have lost their promises (R11).
+    /// Removes the votes of these members, because they voted in an earlier generation and may have lost
+    /// their promises (R11).
     pub fn withdraw(&mut self, participants: &Members) {
         for (member, vote) in &mut self.votes {
             if participants.contains(member) {
@@ -148,8 +153,8 @@ impl Tally {
             .collect()
     }
 
-    /// The members that must get the decision, because they may have promised: all except those that voted No or ReadOnly. A member
-    /// without a vote may have promised, too.
+    /// The members that must get the decision, because they may have promised: all except those that voted No
+    /// or ReadOnly. A member without a vote may have promised, too.
     pub fn decision_recipients(&self) -> Members {
         let may_have_promised = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
         if self.votes.values().all(may_have_promised) {

@@ -1,17 +1,22 @@
-//! Exhaustive model checking of the protocol for two participants: every order of every step within each scope.
+//! Exhaustive model checking of the protocol for two participants: every order of every step within each
+//! scope.
 //!
-//! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery` on one or two transactions.
-//! It covers late and duplicate messages, lost records, processes sharing a journal, deposed leaders that keep running, and deadlines at
-//! any time. In every state R1-R7, R9, R11 and atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome
-//! agrees with the decision. No node would answer an initiator before its commit has been visible at every member. In every final state no
-//! branch is in doubt, no holds remain, and every member knows each decision. A scope also fails if it never reaches its expected outcomes.
+//! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery`
+//! on one or two transactions. It covers late and duplicate messages, lost records, processes sharing a
+//! journal, deposed leaders that keep running, and deadlines at any time. In every state R1-R7, R9, R11 and
+//! atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome agrees with the
+//! decision. No node would answer an initiator before its commit has been visible at every member. In every
+//! final state no branch is in doubt, no holds remain, and every member knows each decision. A scope also
+//! fails if it never reaches its expected outcomes.
 //!
-//! The calls of an interactive transaction have a model of their own, `exhaustive/calls.rs`. Left out are a request that is retried under
-//! its key with a new id, Raft, and durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
+//! The calls of an interactive transaction have a model of their own, `exhaustive/calls.rs`. Left out are a
+//! request that is retried under its key with a new id, Raft, and durations. Cluster time advances only once,
+//! and a branch in doubt may inquire at any time.
 //!
-//! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core --release --test model` explores
-//! the wide ones and prints how many states there are. `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads
-//! and scopes. With the feature `mutants`, `UNANIMO_MUTANT=M6` plants that bug and prints the shortest path to a violation.
+//! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core
+//! --release --test model` explores the wide ones and prints how many states there are.
+//! `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads and scopes. With the
+//! feature `mutants`, `UNANIMO_MUTANT=M6` plants that bug and prints the shortest path to a violation.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
-//! Release programs contain no planted bugs: only the feature `mutants` compiles them. `coordinator/tests/coordinator/mutants.rs` checks
-//! the `unanimo` program.
+//! Release programs contain no planted bugs: only the feature `mutants` compiles them.
+//! `coordinator/tests/coordinator/mutants.rs` checks the `unanimo` program.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
-//! An initiator may abort a transaction that no leader is running. The table records that abort without a request hash, and it is the
-//! outcome of every request under that id (R12).
+//! An initiator may abort a transaction that no leader is running. The table records that abort without a
+//! request hash, and it is the outcome of every request under that id (R12).
 
 #![allow(clippy::unwrap_used)]
 
@@ -57,8 +57,8 @@ fn a_record_without_a_request_matches_every_request_only_if_aborted() {
     assert!(!commit.decision_for(RequestHash::from_bytes([9; 32])).is_commit());
 }
 
-/// A leader that was partitioned finds the abort when it proposes Commit. It delivers the abort to the members that voted Yes, even if the
-/// record names other members.
+/// A leader that was partitioned finds the abort when it proposes Commit. It delivers the abort to the
+/// members that voted Yes, even if the record names other members.
 #[test]
 fn an_abort_without_a_request_is_delivered_to_the_actual_members() {
     let operation = |name| (participant(name), Operation::default());

@@ -1,6 +1,6 @@
-//! The rules under random faults: leaders crash, two nodes act as leader at the same time, participants crash at any step, messages are
-//! lost, duplicated and reordered, ids are reused. Every invariant is checked after every step; then the faults stop, and all transactions
-//! must end.
+//! The rules under random faults: leaders crash, two nodes act as leader at the same time, participants crash
+//! at any step, messages are lost, duplicated and reordered, ids are reused. Every invariant is checked after
+//! every step; then the faults stop, and all transactions must end.
 //!
 //! A failure prints a script, which can be kept in `transcripts/`. `UNANIMO_SEED` selects other runs.
 

@@ -1,5 +1,5 @@
-//! The decision table: its commands are idempotent and monotone, so that a snapshot may be taken while commands are applied, and a
-//! replica may replay the log over an older durable state.
+//! The decision table: its commands are idempotent and monotone, so that a snapshot may be taken while
+//! commands are applied, and a replica may replay the log over an older durable state.
 
 #![allow(clippy::unwrap_used)]
 
@@ -200,8 +200,8 @@ fn acknowledgements_only_remove_members() {
 
 #[test]
 fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
-    // The table holds generation 2, position 20 at address "a". Each case is the next registration (address, generation, position), and
-    // whether the table accepts it.
+    // The table holds generation 2, position 20 at address "a". Each case is the next registration (address,
+    // generation, position), and whether the table accepts it.
     let cases = [
         (("a", 2, 20), true),
         (("a", 2, 21), true),
@@ -242,7 +242,8 @@ fn a_registration_with_missing_records_or_from_a_copy_is_refused() {
     }
 }
 
-/// Processes that share a journal may change their addresses within a generation, unlike a participant with its own journal.
+/// Processes that share a journal may change their addresses within a generation, unlike a participant with
+/// its own journal.
 #[test]
 fn addresses_of_a_shared_journal_are_replaced_in_position_order() {
     let one = |address, known| register(1, address, known);
@@ -322,8 +323,9 @@ fn a_commit_based_on_a_vote_of_an_earlier_generation_is_not_recorded() {
     assert!(matches!(recorded, CommandResult::Decided(_)), "{recorded:?}");
 }
 
-/// If the Abort raised the witness, the participant would look like an old copy at its next start. The simulator has a script for this case
-/// (`testing/simulation/tests/scripts`: a disk is replaced by a complete copy).
+/// If the Abort raised the witness, the participant would look like an old copy at its next start. The
+/// simulator has a script for this case (`testing/simulation/tests/scripts`: a disk is replaced by a complete
+/// copy).
 #[test]
 fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_witness() {
     let mut table = DecisionTable::new();
@@ -428,7 +430,8 @@ fn a_key_stays_bound_until_its_first_transaction_is_forgotten() {
     table.apply(&Command::Decide(decide(1, Decision::Commit)));
     table.apply(&Command::Advance(closing_below(4)));
     table.apply(&keys());
-    // The commit is kept for a member that has not acknowledged it, and so is its key; the other transaction was never decided.
+    // The commit is kept for a member that has not acknowledged it, and so is its key; the other transaction
+    // was never decided.
     assert_eq!(table.apply(&bind("k", 4, 0)), CommandResult::Bound(binding(1, 0)));
     assert_eq!(table.binding(&slot("other", None)), Ok(None));
     table.apply(&Command::Acknowledge {
@@ -463,7 +466,8 @@ fn keys_are_scoped_per_client() {
     for client in ["a", "b"] {
         assert_binds(bind_as(client, "l", 4, 0), binding(3, 0));
     }
-    // Once the transaction of `a` is closed, another client takes the shared slot, and `b` keeps its transaction.
+    // Once the transaction of `a` is closed, another client takes the shared slot, and `b` keeps its
+    // transaction.
     table.apply(&Command::Advance(closing_below(2)));
     let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("c", "k", 4, 0), owned("c", 4, 0));
@@ -477,7 +481,8 @@ fn keys_are_scoped_per_client() {
     assert!(table.bindings().is_empty());
 }
 
-/// A caller without a certificate may belong to any client: during a TLS rollout, only some of a client's processes have certificates.
+/// A caller without a certificate may belong to any client: during a TLS rollout, only some of a client's
+/// processes have certificates.
 #[test]
 fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
@@ -617,7 +622,8 @@ fn settings(window: Duration) -> Command {
     })
 }
 
-/// Advances cluster time to this many seconds, and closes all ids that are older than that time by more than the retention period.
+/// Advances cluster time to this many seconds, and closes all ids that are older than that time by more than
+/// the retention period.
 fn advance(seconds: u64, window: Duration) -> Command {
     let time = Timestamp::from_unix_ms(seconds * 1000);
     let watermark = TransactionId::first_at(time.before(retained_for(window)));
@@ -891,9 +897,10 @@ fn closing_below(number: u8) -> Horizon {
     }
 }
 
-/// Logs that a correct leader may write. They never acknowledge an undecided transaction, because a replay after a later decision would
-/// count the acknowledgement. They never forget an open or recent transaction, bind a key that is already bound, or release a key whose
-/// binding is still valid. They never undo a revocation, because a replay would restore it.
+/// Logs that a correct leader may write. They never acknowledge an undecided transaction, because a replay
+/// after a later decision would count the acknowledgement. They never forget an open or recent transaction,
+/// bind a key that is already bound, or release a key whose binding is still valid. They never undo a
+/// revocation, because a replay would restore it.
 fn logs() -> impl Strategy<Value = Vec<Command>> {
     let level = prop_oneof![
         Just(None),

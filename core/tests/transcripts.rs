@@ -1,11 +1,13 @@
 //! The behaviour of the protocol as transcripts: scripts with all resulting events.
 //!
-//! A script is a file in `transcripts/`. It has its purpose in the first line, then one command per line (see `world/action.rs`), `---`,
-//! and the expected events. `UPDATE_TRANSCRIPTS=1` rewrites the events; check them against the rules before you commit them.
+//! A script is a file in `transcripts/`. It has its purpose in the first line, then one command per line (see
+//! `world/action.rs`), `---`, and the expected events. `UPDATE_TRANSCRIPTS=1` rewrites the events; check them
+//! against the rules before you commit them.
 //!
-//! How to read the events: `c1 → p1 Prepare t1 yes` is sent, `p1 ← c1 Prepare t1 yes` is delivered, `p1 t1: Unknown ⇒ Preparing` is a
-//! state change, `force-writes` waits for the next `syncs`, and `table holds` is the commit point.
-//! A second request under the id of `t1` is `t1'`, and an abort without a known request is `t1?`.
+//! How to read the events: `c1 → p1 Prepare t1 yes` is sent, `p1 ← c1 Prepare t1 yes` is delivered, `p1 t1:
+//! Unknown ⇒ Preparing` is a state change, `force-writes` waits for the next `syncs`, and `table holds` is
+//! the commit point. A second request under the id of `t1` is `t1'`, and an abort without a known request is
+//! `t1?`.
 
 #![allow(clippy::unwrap_used)]
 

@@ -9,9 +9,9 @@ COPY . .
 # For `unanimo --version`, because the repository is not copied: --build-arg UNANIMO_COMMIT=$(git rev-parse HEAD)
 ARG UNANIMO_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --locked --profile production --config profile.production.debug=false \
+    cargo build --locked --release --config profile.release.debug=false \
         --package unanimo-coordinator --package unanimo-messages-command --bins \
-    && install -D --target-directory=/programs target/production/unanimo target/production/unanimo-messages
+    && install -D --target-directory=/programs target/release/unanimo target/release/unanimo-messages
 
 FROM debian:12.12-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends libssl3 && rm -r /var/lib/apt/lists

@@ -17,8 +17,8 @@ enum Kind {
 type NameFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
 
 impl Caller {
-    /// Identifies callers by name. The name has to be authenticated, for example by an outer layer that adds it as an extension.
-    /// A request without a name is refused.
+    /// Identifies callers by name. The name has to be authenticated, for example by an outer layer that adds
+    /// it as an extension. A request without a name is refused.
     ///
     /// ```
     /// # use unanimo_http::Caller;
@@ -31,13 +31,14 @@ impl Caller {
         Self(Kind::Named(Arc::new(name)))
     }
 
-    /// All callers share one key space, so a caller that guesses the key and the content of another caller's request gets its response. Use
-    /// this only with random keys, or if callers trust each other.
+    /// All callers share one key space, so a caller that guesses the key and the content of another caller's
+    /// request gets its response. Use this only with random keys, or if callers trust each other.
     pub fn anonymous() -> Self {
         Self(Kind::Anonymous)
     }
 
-    /// The caller's name: empty if callers are anonymous, and `None` if a name is required but the request has none.
+    /// The caller's name: empty if callers are anonymous, and `None` if a name is required but the request
+    /// has none.
     pub(crate) fn name(&self, request: &Parts) -> Option<String> {
         match &self.0 {
             Kind::Anonymous => Some(String::new()),

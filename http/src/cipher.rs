@@ -1,8 +1,9 @@
-//! Encrypts stored responses with ChaCha20-Poly1305, under a secret that is derived from the caller and its idempotency key.
+//! Encrypts stored responses with ChaCha20-Poly1305, under a secret that is derived from the caller and its
+//! idempotency key.
 //!
-//! Responses may contain credentials or personal data, and a database server shows values in its log, its statistics and its backups. The
-//! server receives only a different hash of the idempotency key, never the secret. A response whose idempotency key can be guessed is
-//! not protected.
+//! Responses may contain credentials or personal data, and a database server shows values in its log, its
+//! statistics and its backups. The server receives only a different hash of the idempotency key, never the
+//! secret. A response whose idempotency key can be guessed is not protected.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -35,8 +36,8 @@ impl Cipher {
 
     /// Encrypts the concatenation of these parts.
     pub(crate) fn encrypt(&self, parts: &[&[u8]]) -> Result<Vec<u8>, CipherError> {
-        // The nonce is random to prevent its reuse: after a rollback the same secret encrypts a second response, and the server may have
-        // logged both.
+        // The nonce is random to prevent its reuse: after a rollback the same secret encrypts a second
+        // response, and the server may have logged both.
         let mut nonce = [0; NONCE_LEN];
         let random = SystemRandom::new().fill(&mut nonce);
         random.map_err(|_| CipherError::Encryption)?;

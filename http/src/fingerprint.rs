@@ -1,7 +1,8 @@
 //! Tells a retry from another request with the same key.
 //!
-//! A retry has the same host, method, path, query and content. Clients may serialize the content anew for each attempt, so a multipart
-//! boundary does not count, and neither do the order of members, the white space and the escapes in JSON.
+//! A retry has the same host, method, path, query and content. Clients may serialize the content anew for
+//! each attempt, so a multipart boundary does not count, and neither do the order of members, the white space
+//! and the escapes in JSON.
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -18,7 +19,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::identity::{Hash, hash};
 
-/// JSON below this depth is compared as text. This bounds the stack, and the work: each level parses its content again.
+/// JSON below this depth is compared as text. This bounds the stack, and the work: each level parses its
+/// content again.
 const MAX_DEPTH: usize = 32;
 
 /// Hashes of all parts that have to be equal in a retry.
@@ -90,9 +92,9 @@ fn shorten(hash: Output<Sha256>) -> u128 {
     u128::from_be_bytes(std::array::from_fn(|index| hash[index]))
 }
 
-/// The name of the host that the client has asked for. A retry may go to another process of the service, so ports and IP addresses do not
-/// count, and a proxy's report takes precedence over `Host`, which it may have rewritten. A client that forges these headers affects only
-/// the comparison of its own requests.
+/// The name of the host that the client has asked for. A retry may go to another process of the service, so
+/// ports and IP addresses do not count, and a proxy's report takes precedence over `Host`, which it may have
+/// rewritten. A client that forges these headers affects only the comparison of its own requests.
 fn host_name(headers: &HeaderMap, in_uri: Option<&str>) -> String {
     // Each proxy appends an element.
     let first = |name: &str| headers.get(name)?.to_str().ok()?.split(',').next();
@@ -110,7 +112,8 @@ fn host_name(headers: &HeaderMap, in_uri: Option<&str>) -> String {
     }
 }
 
-/// Hashes multipart content without its boundary, which clients choose anew for each attempt. None for other content.
+/// Hashes multipart content without its boundary, which clients choose anew for each attempt. None for other
+/// content.
 fn hash_multipart(headers: &HeaderMap, content: &[u8]) -> Option<Output<Sha256>> {
     let (kind, _) = headers.get(CONTENT_TYPE)?.to_str().ok()?.split_once('/')?;
     let lines = content.split_inclusive(|byte| *byte == b'\n');
@@ -145,7 +148,8 @@ fn add_value(hash: &mut Sha256, value: &RawValue, depth: usize) -> serde_json::R
     match text.bytes().next().filter(|_| depth > 0) {
         Some(b'{') => {
             let Members(mut members) = serde_json::from_str(text)?;
-            // The sort is stable, because the order of members with the same name decides which one a parser takes.
+            // The sort is stable, because the order of members with the same name decides which one a parser
+            // takes.
             members.sort_by(|one, other| one.0.cmp(&other.0));
             add_head(hash, b'{', members.len());
             for (name, value) in members {

@@ -1,4 +1,5 @@
-//! Handles a request: claims its key, calls the handler, and commits the handler's changes together with its response.
+//! Handles a request: claims its key, calls the handler, and commits the handler's changes together with its
+//! response.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -34,12 +35,13 @@ use crate::transaction::offer;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Minimum timeout for acquiring a database connection. Other requests usually release their connections within milliseconds.
+/// Minimum timeout for acquiring a database connection. Other requests usually release their connections
+/// within milliseconds.
 const CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// Timeout of the wait for a rollback, if the response is not stored. The rollback may be queued behind a statement that the handler has
-/// abandoned. After the timeout the rollback continues and keeps its pool slot, because not every server notices a closed connection during
-/// a statement.
+/// Timeout of the wait for a rollback, if the response is not stored. The rollback may be queued behind a
+/// statement that the handler has abandoned. After the timeout the rollback continues and keeps its pool
+/// slot, because not every server notices a closed connection during a statement.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(60);
@@ -83,9 +85,10 @@ enum End {
 }
 
 impl End {
-    /// Chooses how the transaction ends. As in well-known APIs, a 4xx response is stored if the handler has used the transaction, unless
-    /// the response has a `Retry-After` header or one of the statuses below. If the response is not stored, for example when malformed
-    /// content is refused before any SQL runs, the client can correct the request under the same key.
+    /// Chooses how the transaction ends. As in well-known APIs, a 4xx response is stored if the handler has
+    /// used the transaction, unless the response has a `Retry-After` header or one of the statuses below. If
+    /// the response is not stored, for example when malformed content is refused before any SQL runs, the
+    /// client can correct the request under the same key.
     fn of(response: &response::Parts, has_used_transaction: bool) -> Self {
         let is_final = has_used_transaction && !response.headers.contains_key(RETRY_AFTER);
         match response.status {
@@ -240,7 +243,8 @@ impl<D: Database> RequestHandler<D> {
                 let other = self.find_response(identity, &error).await?;
                 return Ok((other.replay(identity)?, Some(other)));
             }
-            // The refusal is stored like a handler's, so that no delayed duplicate succeeds after the client has given up.
+            // The refusal is stored like a handler's, so that no delayed duplicate succeeds after the client
+            // has given up.
             self.log.report_constraint(&error);
             (parts, content) = Refusal::Constraint
                 .into_response(&self.options.documentation)
@@ -253,8 +257,8 @@ impl<D: Database> RequestHandler<D> {
             End::Commit => loan,
             End::Refuse => {
                 loan.roll_back().await;
-                // The rollback has released the key, so another process may have claimed it. Then this request returns that process's
-                // response, so that all duplicate requests get the same one.
+                // The rollback has released the key, so another process may have claimed it. Then this
+                // request returns that process's response, so that all duplicate requests get the same one.
                 match self.claim(identity, self.deadline()).await? {
                     Claim::Granted(loan) => loan,
                     Claim::Answered(other) => return Ok((other.replay(identity)?, Some(other))),
@@ -277,8 +281,8 @@ impl<D: Database> RequestHandler<D> {
         Ok((other.replay(identity)?, Some(other)))
     }
 
-    /// Looks for the key's response after a commit has failed with this error. Another process may have stored one, or the commit may have
-    /// succeeded and its reply been lost.
+    /// Looks for the key's response after a commit has failed with this error. Another process may have
+    /// stored one, or the commit may have succeeded and its reply been lost.
     async fn find_response(&self, identity: &Identity, error: &BoxError) -> Result<StoredResponse, Refusal> {
         // The claim may wait, because the transaction of the failed commit may still hold the key.
         match self.claim(identity, self.deadline()).await {

@@ -26,7 +26,8 @@ pub(crate) type Hash = [u8; 32];
 /// A fixed-size id for a caller and its key: the first half of their hash.
 pub(crate) type KeyId = [u8; 16];
 
-/// A caller's idempotency key: read from the request's header, or generated if the header is optional and absent.
+/// A caller's idempotency key: read from the request's header, or generated if the header is optional and
+/// absent.
 pub(crate) struct CallerKey {
     id: KeyId,
     cipher: Cipher,
@@ -40,8 +41,9 @@ pub(crate) struct Identity {
     /// Encrypts the stored response.
     pub(crate) cipher: Cipher,
     pub(crate) fingerprint: Fingerprint,
-    /// The idempotency key that the handler can pass to the coordinator. It does not depend on the request's content, so the coordinator
-    /// sees a reused key and compares the operations itself, even if the layer has stored no response.
+    /// The idempotency key that the handler can pass to the coordinator. It does not depend on the request's
+    /// content, so the coordinator sees a reused key and compares the operations itself, even if the layer
+    /// has stored no response.
     pub(crate) key: IdempotencyKey,
 }
 
@@ -77,7 +79,8 @@ impl Identity {
     }
 }
 
-/// Reads the key. The IETF's draft puts it in quotes, and most clients send it without; both forms give the same key.
+/// Reads the key. The IETF's draft puts it in quotes, and most clients send it without; both forms give the
+/// same key.
 fn read_key(headers: &HeaderMap) -> Result<Option<String>, Refusal> {
     let mut values = headers.get_all(HEADER).iter();
     let Some(value) = values.next() else {

@@ -15,11 +15,11 @@ use crate::caller::Caller;
 use crate::handling::{Failure, RequestHandler};
 use crate::options::IdempotencyOptions;
 
-/// Runs each request once, and replays the stored response to its retries. Requests with a safe method, such as GET, HEAD and
-/// OPTIONS, are forwarded unchanged.
+/// Runs each request once, and replays the stored response to its retries. Requests with a safe method, such
+/// as GET, HEAD and OPTIONS, are forwarded unchanged.
 ///
-/// Clones share their connections. Routes that share a database may have separate layers, provided that the layers identify callers in the
-/// same way.
+/// Clones share their connections. Routes that share a database may have separate layers, provided that the
+/// layers identify callers in the same way.
 pub struct Idempotency<D: Database>(Arc<RequestHandler<D>>);
 
 /// The service that [`Idempotency`] wraps around another one.
@@ -39,8 +39,8 @@ impl<D: Database> Idempotency<D> {
         Self(Arc::new(RequestHandler::new(database, caller, options)))
     }
 
-    /// Removes the responses that are older than [`IdempotencyOptions::retention`], and returns their number. The layer does this
-    /// automatically after a request, at most once a minute.
+    /// Removes the responses that are older than [`IdempotencyOptions::retention`], and returns their number.
+    /// The layer does this automatically after a request, at most once a minute.
     ///
     /// # Errors
     ///
@@ -96,8 +96,8 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        // `poll_ready` applies to this instance, not to its clones. So the call takes the ready instance, and leaves a clone for later
-        // requests.
+        // `poll_ready` applies to this instance, not to its clones. So the call takes the ready instance, and
+        // leaves a clone for later requests.
         let clone = self.handler.clone();
         let mut handler = std::mem::replace(&mut self.handler, clone);
         let request = request.map(Body::new);

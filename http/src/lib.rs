@@ -1,11 +1,7 @@
-//! Idempotency keys for HTTP: a layer for tower and axum that replays the stored response when a client retries a request.
+//! Idempotency keys for HTTP: a layer for tower and axum that replays the stored response when a client
+//! retries a request.
 //!
 //! The readme is the manual.
-
-/// Compiles the readme's examples as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Page;
 
 mod caller;
 mod cipher;

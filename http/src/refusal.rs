@@ -9,8 +9,8 @@ use unanimo_core::KeyError;
 
 use crate::identity::MAX_KEY;
 
-/// An error of the layer. Its text goes to the client, and includes the remedy. If a request may have taken effect, the
-/// remedy is never another key, which would repeat the effect.
+/// An error of the layer. Its text goes to the client, and includes the remedy. If a request may have taken
+/// effect, the remedy is never another key, which would repeat the effect.
 #[derive(Debug, Error)]
 pub(crate) enum Refusal {
     #[error(

@@ -1,5 +1,5 @@
-//! Request coalescing (single flight) per idempotency key, within a process. Duplicates wait without a database connection, and get the
-//! first request's response from memory.
+//! Request coalescing (single flight) per idempotency key, within a process. Duplicates wait without a
+//! database connection, and get the first request's response from memory.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

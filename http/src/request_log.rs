@@ -1,4 +1,5 @@
-//! Logs failed requests. Each kind of failure has its own rate limit, so that an outage hides no fault of a handler.
+//! Logs failed requests. Each kind of failure has its own rate limit, so that an outage hides no fault of a
+//! handler.
 
 use std::time::Duration;
 

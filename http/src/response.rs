@@ -1,7 +1,8 @@
-//! A response as the database stores it: the fingerprint of its request, its status, headers and content in one encrypted record.
+//! A response as the database stores it: the fingerprint of its request, its status, headers and content in
+//! one encrypted record.
 //!
-//! A record begins with the exact fingerprint. The fingerprint's extension is stored in the form of a first header, so that a process that
-//! knows no extension can replay the record during an upgrade.
+//! A record begins with the exact fingerprint. The fingerprint's extension is stored in the form of a first
+//! header, so that a process that knows no extension can replay the record during an upgrade.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -22,7 +23,8 @@ use crate::refusal::Refusal;
 /// The name of the header that holds the extension of the fingerprint.
 const EXTENSION: &str = "unanimo-fingerprint";
 
-/// Headers that are not stored, because they apply to a single connection or point in time, contain secrets, or are the layer's own.
+/// Headers that are not stored, because they apply to a single connection or point in time, contain secrets,
+/// or are the layer's own.
 static NOT_STORED: [HeaderName; 12] = [
     HeaderName::from_static(EXTENSION),
     CONNECTION,
@@ -146,8 +148,8 @@ mod tests {
     use crate::caller::Caller;
     use crate::identity::CallerKey;
 
-    /// A client may retry a request after an upgrade, so the derivation of ids and keys must never change, and old records must stay
-    /// readable.
+    /// A client may retry a request after an upgrade, so the derivation of ids and keys must never change,
+    /// and old records must stay readable.
     #[test]
     fn a_response_of_format_1_is_found_and_replayed() {
         const RECORD: &str = "01000102030405060708090a0b9b7a223d966173599dc0015b465dd031e89f459738fcc6d717850478f4ad6422aa\

@@ -3,7 +3,8 @@
 use unanimo_sql::schema::HTTP;
 use unanimo_sql::{BoxError, Dialect, Sql};
 
-/// The tables, as SQL for a migration. The layer finds them by the connection's `search_path` (PostgreSQL) or in its database (MariaDB).
+/// The tables, as SQL for a migration. The layer finds them by the connection's `search_path` (PostgreSQL) or
+/// in its database (MariaDB).
 pub fn tables(dialect: Dialect) -> String {
     HTTP.script(dialect)
 }

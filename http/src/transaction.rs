@@ -14,10 +14,12 @@ use unanimo_messages::Connection;
 use unanimo_messages::border::FailureLog;
 use unanimo_sql::loan::Loan;
 
-/// The SQL transaction of a request. The handler's changes are committed together with the response, or not at all.
+/// The SQL transaction of a request. The handler's changes are committed together with the response, or not
+/// at all.
 ///
-/// It is an extractor for axum, and gives access to the connection. The handler may change its role, schema and settings: the next request
-/// does not see them. If the handler ends the transaction itself, the request fails.
+/// It is an extractor for axum, and gives access to the connection. The handler may change its role, schema
+/// and settings: the next request does not see them. If the handler ends the transaction itself, the request
+/// fails.
 pub struct Transaction<C: Connection>(OwnedMutexGuard<Loan<C>>);
 
 /// The handler cannot get a transaction.

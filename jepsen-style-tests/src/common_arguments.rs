@@ -1,5 +1,5 @@
-//! The options that the commands `run` and `soak` share, and the plan of a run that follows from them. An unknown workload or fault is
-//! refused before anything starts.
+//! The options that the commands `run` and `soak` share, and the plan of a run that follows from them. An
+//! unknown workload or fault is refused before anything starts.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,8 +19,8 @@ const PARTICIPANTS: u64 = 3;
 /// Options of every run.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// The faults, separated by commas. `none` for none; `all` for a random selection of as many faults as fit into the run. An
-    /// unsupported fault is reported, and fails the run.
+    /// The faults, separated by commas. `none` for none; `all` for a random selection of as many faults as
+    /// fit into the run. An unsupported fault is reported, and fails the run.
     #[arg(long, default_value = "all", value_delimiter = ',')]
     nemesis: Vec<String>,
     /// Duration of a run.
@@ -29,14 +29,15 @@ pub(crate) struct CommonArguments {
     /// Coordinator nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=5))]
     nodes: u64,
-    /// Database servers for p1, p2 and so on, separated by commas. The remaining participants keep their cells in their data folders.
+    /// Database servers for p1, p2 and so on, separated by commas. The remaining participants keep their
+    /// cells in their data folders.
     #[arg(long, value_enum, value_delimiter = ',')]
     databases: Vec<Product>,
     /// Connect everything in plain text, not with TLS.
     #[arg(long)]
     plain_text: bool,
-    /// The size of the participants' journal segments. A starting participant reads and rewrites up to two segments, so small segments
-    /// shorten restarts.
+    /// The size of the participants' journal segments. A starting participant reads and rewrites up to two
+    /// segments, so small segments shorten restarts.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u16).range(8..=64))]
     segment_mib: Option<u16>,
     /// Print the result as one line of JSON.
@@ -100,8 +101,8 @@ impl CommonArguments {
         })
     }
 
-    /// Whether participants with a database run without data folders. Requires an odd seed, and no requested fault that needs the
-    /// folders.
+    /// Whether participants with a database run without data folders. Requires an odd seed, and no requested
+    /// fault that needs the folders.
     fn is_without_folders(&self, workload: &str, seed: u64) -> bool {
         let fitting = nemesis::without_folders();
         let mut asked = self.nemesis.iter();

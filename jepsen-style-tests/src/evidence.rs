@@ -1,5 +1,5 @@
-//! Evidence collected after the faults, once all transactions are finished: the participants' state and journals, and the
-//! coordinator nodes' answers.
+//! Evidence collected after the faults, once all transactions are finished: the participants' state and
+//! journals, and the coordinator nodes' answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -48,7 +48,8 @@ pub struct Evidence {
     /// The processes whose log was read completely.
     #[serde(default)]
     pub logs_read: BTreeSet<String>,
-    /// The errors from reading logs. `logs_read` alone would not reveal an unreadable log of a second process or of a removed node.
+    /// The errors from reading logs. `logs_read` alone would not reveal an unreadable log of a second process
+    /// or of a removed node.
     #[serde(default)]
     pub log_errors: Vec<String>,
     /// Start of the history (Unix milliseconds), to compare it with the participants' clocks.
@@ -63,8 +64,9 @@ pub struct Evidence {
     /// Replies to late, repeated and misdirected messages.
     #[serde(default)]
     pub late: Vec<LateAnswers>,
-    /// Other errors that occurred while collecting. They serve only for diagnosis, because the evidence may be complete despite a late
-    /// election or a table that a fault has damaged. Each checker reports the evidence that it lacks.
+    /// Other errors that occurred while collecting. They serve only for diagnosis, because the evidence may
+    /// be complete despite a late election or a table that a fault has damaged. Each checker reports the
+    /// evidence that it lacks.
     pub missing: Vec<String>,
 }
 
@@ -78,10 +80,12 @@ pub struct ParticipantEvidence {
     pub cells: BTreeMap<String, CellEvidence>,
     /// The transactions that it applied.
     pub effects: Vec<EffectEvidence>,
-    /// Whether its journal was read and reaches back to its first start. Otherwise prepares and outcomes may be missing.
+    /// Whether its journal was read and reaches back to its first start. Otherwise prepares and outcomes may
+    /// be missing.
     #[serde(default)]
     pub journal_whole: bool,
-    /// For each transaction prepared in its journal, the time of the last prepare record (participant's clock, Unix milliseconds).
+    /// For each transaction prepared in its journal, the time of the last prepare record (participant's
+    /// clock, Unix milliseconds).
     pub promised: BTreeMap<Tx, u64>,
     /// The content of each prepare.
     #[serde(default)]
@@ -89,7 +93,8 @@ pub struct ParticipantEvidence {
     /// When it first received the decision of a prepared branch (its clock, Unix milliseconds).
     #[serde(default, rename = "heard")]
     pub decision_received_ms: BTreeMap<Tx, u64>,
-    /// Transactions with a prepare after their outcome in its journal, which the tombstone should have prevented.
+    /// Transactions with a prepare after their outcome in its journal, which the tombstone should have
+    /// prevented.
     #[serde(default)]
     pub promised_after_end: BTreeSet<Tx>,
     /// Transactions that its journal commits without a prepare.
@@ -136,8 +141,8 @@ pub struct LogEvidence {
     pub uncovered: Vec<String>,
     /// Votes that contradict an earlier one.
     pub repeated: Vec<String>,
-    /// Truncations below the committed index. Few can be detected, because a truncation also erases the records written after the truncated
-    /// entries.
+    /// Truncations below the committed index. Few can be detected, because a truncation also erases the
+    /// records written after the truncated entries.
     #[serde(default)]
     pub committed_cut: Vec<String>,
 }

@@ -1,8 +1,10 @@
-//! The full-stack simulation: the real coordinator and participant on a simulated network and simulated disks.
+//! The full-stack simulation: the real coordinator and participant on a simulated network and simulated
+//! disks.
 //!
-//! It is a separate program, because tokio accepts a seed only if compiled with `tokio_unstable`, which no shipped program
-//! should use. This module builds it in its own target folder, runs the checkers on the history and evidence of each seed, and
-//! merges their findings with the program's. See `testing/full-stack/README.md`.
+//! It is a separate program, because tokio accepts a seed only if compiled with `tokio_unstable`, which no
+//! shipped program should use. This module builds it in its own target folder, runs the checkers on the
+//! history and evidence of each seed, and merges their findings with the program's. See
+//! `testing/full-stack/README.md`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +21,8 @@ use crate::history::{History, HistoryError};
 /// The compiler flag that enables tokio's seeded scheduler.
 const CONFIGURATION: &str = "--cfg tokio_unstable";
 
-/// Checkers whose evidence each seed provides. All of them apply to every seed, because every seed runs only transfers.
+/// Checkers whose evidence each seed provides. All of them apply to every seed, because every seed runs only
+/// transfers.
 const CHECKERS: [&str; 6] = [
     "agreement",
     "durability",
@@ -54,7 +57,8 @@ pub enum FullStackError {
     Unreadable(#[from] serde_json::Error),
 }
 
-/// Builds the program if necessary, runs these seeds, and checks them. Returns the result, and whether it is a pass.
+/// Builds the program if necessary, runs these seeds, and checks them. Returns the result, and whether it is
+/// a pass.
 ///
 /// # Errors
 ///
@@ -84,8 +88,8 @@ pub fn run(options: &FullStack) -> Result<(Value, bool), FullStackError> {
     Ok((report, passed))
 }
 
-/// Runs the checkers on one seed and adds their findings. Every checker has to apply and to pass: an unknown verdict is a
-/// failure.
+/// Runs the checkers on one seed and adds their findings. Every checker has to apply and to pass: an unknown
+/// verdict is a failure.
 fn judge(seed: u64, seed_folder: &Path, report: &mut Value) -> Result<bool, FullStackError> {
     let mut found = Vec::new();
     let mut find = |kind: String, what: &str| found.push(json!({ "seed": seed, "kind": kind, "what": what }));
@@ -138,7 +142,8 @@ fn read(seed_folder: &Path) -> Result<Option<(History, Evidence)>, FullStackErro
     Ok(Some((history, evidence)))
 }
 
-/// The command that builds the program in release mode and runs it. The caller appends the program's arguments.
+/// The command that builds the program in release mode and runs it. The caller appends the program's
+/// arguments.
 fn build_and_run(flags: Option<&str>) -> Command {
     let flags = match flags {
         Some(flags) if flags.contains(CONFIGURATION) => flags.to_owned(),

@@ -7,7 +7,8 @@ use unanimo_proto::{ErrorReason, reason_of};
 
 use crate::history::Tx;
 
-/// A count of identical replies from one process to messages with the same fault, method, kind of delivery and known outcome.
+/// A count of identical replies from one process to messages with the same fault, method, kind of delivery
+/// and known outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LateAnswers {
     /// The fault that sent the messages.
@@ -57,8 +58,8 @@ pub enum DeliveryKind {
     Malformed,
 }
 
-/// The known outcome of a transaction before a message was sent: for a participant, its own acknowledgement or vote; for a
-/// coordinator, the decision that it has sent to participants.
+/// The known outcome of a transaction before a message was sent: for a participant, its own acknowledgement
+/// or vote; for a coordinator, the decision that it has sent to participants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KnownOutcome {

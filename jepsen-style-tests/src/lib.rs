@@ -1,18 +1,20 @@
 //! Fault-injection tests in the style of Jepsen: real processes, histories, and checkers.
 //!
-//! A run starts a cluster of real processes ([`cluster`]), runs clients ([`workload`]) while faults are injected ([`nemesis`]),
-//! and records the clients' operations ([`history`]). Afterwards it collects the processes' files and answers ([`evidence`]),
-//! runs the checkers ([`checker`]), and writes a report ([`report`]).
+//! A run starts a cluster of real processes ([`cluster`]), runs clients ([`workload`]) while faults are
+//! injected ([`nemesis`]), and records the clients' operations ([`history`]). Afterwards it collects the
+//! processes' files and answers ([`evidence`]), runs the checkers ([`checker`]), and writes a report
+//! ([`report`]).
 //!
 //! # What a verdict means
 //!
-//! *Valid*: every checker had complete evidence and found no violation. *Invalid*: a checker found a violation.
-//! *Unknown*: evidence is missing. It never counts as a pass, nor does a run in which a planned fault had no effect.
+//! *Valid*: every checker had complete evidence and found no violation. *Invalid*: a checker found a
+//! violation. *Unknown*: evidence is missing. It never counts as a pass, nor does a run in which a planned
+//! fault had no effect.
 //!
 //! # Seeds
 //!
-//! All random choices come from one seed ([`random`]): the clients' operations and the schedule of faults. Real processes are
-//! not deterministic, so a seed repeats the plan and not the outcome.
+//! All random choices come from one seed ([`random`]): the clients' operations and the schedule of faults.
+//! Real processes are not deterministic, so a seed repeats the plan and not the outcome.
 
 mod cargo;
 pub mod checker;

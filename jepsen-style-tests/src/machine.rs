@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 use crate::cluster::disks_unavailable;
 use crate::{nemesis, network, workload};
 
-/// Lists workloads, faults and networks, one per line. If a probe shows that this machine does not support one, its line gives the reason.
+/// Lists workloads, faults and networks, one per line. If a probe shows that this machine does not support
+/// one, its line gives the reason.
 pub fn list() -> String {
     let mut text = String::from("workloads\n");
     for workload in workload::all() {

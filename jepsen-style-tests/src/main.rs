@@ -49,15 +49,15 @@ enum Command {
     },
     /// Repeat runs with all workloads and new seeds, until the time is up or a run fails.
     Soak(SoakArguments),
-    /// Send messages between services while every server and process involved is killed in turn, and compare their effects with
-    /// the messages.
+    /// Send messages between services while every server and process involved is killed in turn, and compare
+    /// their effects with the messages.
     Messages(messages::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
-    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build with `--features mutants`,
-    /// except with `--by simulate`.
+    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build
+    /// with `--features mutants`, except with `--by simulate`.
     Mutants(MutantsArguments),
-    /// Run the protocol simulator: see docs/testing.md.
+    /// Run the protocol simulator: see docs/internals/testing.md.
     Simulate(Simulation),
     /// Run a coordinator node.
     #[command(hide = true)]
@@ -132,8 +132,8 @@ struct SoakArguments {
 
 #[derive(Debug, Args)]
 struct Simulation {
-    /// Run the real coordinator and participant, with gRPC and Raft, on a simulated network and simulated disks: see
-    /// testing/full-stack/README.md.
+    /// Run the real coordinator and participant, with gRPC and Raft, on a simulated network and simulated
+    /// disks: see testing/full-stack/README.md.
     #[arg(long, conflicts_with_all = ["script", "shrink", "save", "hashes", "stop"])]
     full_stack: bool,
     /// The path of a prebuilt `unanimo-full-stack`. If omitted, a release build is made.
@@ -151,13 +151,15 @@ struct MutantsArguments {
     /// Also print the table as one line of JSON.
     #[arg(long)]
     json: bool,
-    /// Which tests run: either runs of real processes plus the crates' test suites, or the simulator, which covers the protocol's mutants.
+    /// Which tests run: either runs of real processes plus the crates' test suites, or the simulator, which
+    /// covers the protocol's mutants.
     #[arg(long, value_enum, default_value_t)]
     by: TestLayer,
     /// Maximum number of simulator runs for each mutant.
     #[arg(long, default_value_t = 10_000)]
     seeds: u64,
-    /// Time limit of each detector for one mutant. A run that is in progress when the time is up is completed.
+    /// Time limit of each detector for one mutant. A run that is in progress when the time is up is
+    /// completed.
     #[arg(long, default_value_t = 180)]
     seconds: u64,
     /// The folder for all runs.

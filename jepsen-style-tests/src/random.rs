@@ -8,8 +8,8 @@ use rand::rngs::StdRng;
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The random stream for one purpose, such as "client-3" or "schedule". Streams are independent: more draws from one do not
-    /// change another.
+    /// The random stream for one purpose, such as "client-3" or "schedule". Streams are independent: more
+    /// draws from one do not change another.
     pub fn stream(self, purpose: &str) -> StdRng {
         // FNV-1a, so that streams do not depend on the standard library's hasher.
         let mut hash = 0xcbf2_9ce4_8422_2325_u64;

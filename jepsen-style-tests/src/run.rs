@@ -99,7 +99,8 @@ pub enum RunError {
     },
 }
 
-/// Executes and checks a run, unless it is interrupted (SIGINT, SIGTERM). Either way, it leaves nothing behind but the run's folder.
+/// Executes and checks a run, unless it is interrupted (SIGINT, SIGTERM). Either way, it leaves nothing
+/// behind but the run's folder.
 pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     sweep_disks();
     let unusable = |source| RunError::Network { source };

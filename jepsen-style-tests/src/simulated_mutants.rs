@@ -1,6 +1,7 @@
 //! Mutation testing of the protocol: the simulator has to detect planted bugs.
 //!
-//! The bugs are compiled into a separate program in its own target folder, so that no other program contains any.
+//! The bugs are compiled into a separate program in its own target folder, so that no other program contains
+//! any.
 
 use std::io;
 use std::process::{Command, ExitStatus};
@@ -18,8 +19,8 @@ pub struct SimulatedMutants {
     pub json: bool,
 }
 
-/// Builds the simulator with planted bugs if necessary, and runs the mutation test. Its exit status is success only if every mutant was
-/// found.
+/// Builds the simulator with planted bugs if necessary, and runs the mutation test. Its exit status is
+/// success only if every mutant was found.
 ///
 /// # Errors
 ///

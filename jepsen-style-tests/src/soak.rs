@@ -70,7 +70,8 @@ pub enum SoakError {
     },
 }
 
-/// Executes plans for this long, and stops at the first failure. `plans` creates the next plan, with a folder of its own.
+/// Executes plans for this long, and stops at the first failure. `plans` creates the next plan, with a folder
+/// of its own.
 pub async fn soak(
     duration: Duration,
     mut plans: impl FnMut(u64) -> Result<Plan, Box<dyn std::error::Error>>,

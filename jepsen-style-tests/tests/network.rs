@@ -55,7 +55,8 @@ fn echo(mut connection: TcpStream) -> io::Result<()> {
     connection.write_all(&received)
 }
 
-/// Sends a message from the first host to the second and back, and returns the elapsed time. `timeout` limits only the connect.
+/// Sends a message from the first host to the second and back, and returns the elapsed time. `timeout` limits
+/// only the connect.
 fn round_trip(network: &Network, timeout: Duration) -> io::Result<Duration> {
     network.at(ONE, || {
         let begun = Instant::now();
@@ -79,7 +80,8 @@ fn both_directions() -> [Link; 2] {
 /// Sends a message under this rule. Returns the result and the packet counters.
 fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::Counts) {
     network.set(&both_directions(), rule);
-    // Reads the baseline after setting the rule, because packets of earlier connections may pass until the rule takes effect.
+    // Reads the baseline after setting the rule, because packets of earlier connections may pass until the
+    // rule takes effect.
     let before = network.counts(&both_directions());
     let result = round_trip(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
@@ -235,7 +237,8 @@ fn left_behind(folder: &str) -> Vec<String> {
         .collect()
 }
 
-/// Waits until the cluster in this folder holds no resources. The kernel releases a loop device late if another program has it open.
+/// Waits until the cluster in this folder holds no resources. The kernel releases a loop device late if
+/// another program has it open.
 fn wait_for_cleanup(folder: &str) {
     let deadline = Instant::now() + TIMEOUT;
     loop {

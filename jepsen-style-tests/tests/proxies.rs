@@ -48,7 +48,8 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    // If another node was already the leader when the links were cut, the `cut` counter may stay 0 until that leader's next heartbeat.
+    // If another node was already the leader when the links were cut, the `cut` counter may stay 0 until that
+    // leader's next heartbeat.
     loop {
         let counts = cluster.network().counts(&links) - before;
         assert!(counts.cut <= counts.sent, "{counts}");

@@ -1,4 +1,5 @@
-//! Every workload on a cluster without faults: most transactions commit, and every client receives the outcome.
+//! Every workload on a cluster without faults: most transactions commit, and every client receives the
+//! outcome.
 
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
@@ -22,14 +23,14 @@ const LAYOUT: Layout = Layout {
 const DEADLINE: Duration = Duration::from_secs(60);
 /// Timeout of a whole workload, with room for requests that a stall of the machine delays.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
-/// Timeout of a client's operation. It has to suffice on the slowest machine, because an unknown outcome fails the test. A call to a
-/// participant gets a fifth of this time, which still outlasts a disk stall.
+/// Timeout of a client's operation. It has to suffice on the slowest machine, because an unknown outcome
+/// fails the test. A call to a participant gets a fifth of this time, which still outlasts a disk stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const CLIENTS: usize = 3;
 /// Number of requests of each client.
 const TURNS: usize = 25;
-/// The reason in a No vote after an election: the new leader resends Prepare without the operation, which the former leader had not
-/// delivered.
+/// The reason in a No vote after an election: the new leader resends Prepare without the operation, which the
+/// former leader had not delivered.
 const UNREACHED: &str = "this participant never saw its operation";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,7 +100,8 @@ async fn history(cluster: &Cluster, path: &Path, workload: &dyn Workload) -> His
     recorder.finish(path).unwrap()
 }
 
-/// Checks the history of a workload. `had_election` excuses `UNREACHED` aborts: on a busy machine, late heartbeats may cause an election.
+/// Checks the history of a workload. `had_election` excuses `UNREACHED` aborts: on a busy machine, late
+/// heartbeats may cause an election.
 fn judge(name: &str, history: &History, had_election: bool) {
     let mut completed: BTreeMap<&str, usize> = BTreeMap::new();
     for (invoked, event) in history.operations() {

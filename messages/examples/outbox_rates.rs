@@ -1,5 +1,6 @@
-//! Measures the cost of an outbox on PostgreSQL, and the rate at which a relay sends its messages to a broker that confirms
-//! immediately: `cargo run --release -p unanimo-messages --example outbox_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! Measures the cost of an outbox on PostgreSQL, and the rate at which a relay sends its messages to a broker
+//! that confirms immediately: `cargo run --release -p unanimo-messages --example outbox_rates -- [SECONDS
+//! [BACKLOG]] [--loads] [--json]`
 
 mod rates;
 

@@ -1,4 +1,5 @@
-//! The headers of a message at a broker: the attributes of CloudEvents 1.0 in binary mode, `traceparent` and `unanimo-transaction`.
+//! The headers of a message at a broker: the attributes of CloudEvents 1.0 in binary mode, `traceparent` and
+//! `unanimo-transaction`.
 
 // Only the module `broker` exports the names.
 #![cfg_attr(not(feature = "broker"), allow(unreachable_pub))]
@@ -17,12 +18,13 @@ pub const CONTENT_TYPE: &str = "content-type";
 pub const TRACE_PARENT: &str = "traceparent";
 /// The header with the distributed transaction that sent the message.
 pub const TRANSACTION: &str = "unanimo-transaction";
-/// The header that carries other headers, as a JSON object: those for which SQS has no room, and the outbox's column `headers`, which
-/// Debezium's router cannot split. [`RawMessage::parse`](crate::RawMessage::parse) unpacks it.
+/// The header that carries other headers, as a JSON object: those for which SQS has no room, and the outbox's
+/// column `headers`, which Debezium's router cannot split. [`RawMessage::parse`](crate::RawMessage::parse)
+/// unpacks it.
 pub const PACKED_HEADERS: &str = "unanimo-headers";
 
-/// Whether a header affects how a message is read or traced, so that an adapter rejects the message if the value is not text. `prefix`
-/// begins the names of attributes in the broker's CloudEvents binding.
+/// Whether a header affects how a message is read or traced, so that an adapter rejects the message if the
+/// value is not text. `prefix` begins the names of attributes in the broker's CloudEvents binding.
 #[cfg(feature = "broker")]
 pub fn is_interpreted(name: &str, prefix: &str) -> bool {
     let name = name.to_ascii_lowercase();
@@ -31,8 +33,9 @@ pub fn is_interpreted(name: &str, prefix: &str) -> bool {
 }
 
 impl Message {
-    /// All headers of this message at a broker. `prefix` begins the names of attributes in the broker's CloudEvents binding, such as
-    /// `ce-`. The content type is the header `content-type`, which an adapter moves if its broker has a field for it.
+    /// All headers of this message at a broker. `prefix` begins the names of attributes in the broker's
+    /// CloudEvents binding, such as `ce-`. The content type is the header `content-type`, which an adapter
+    /// moves if its broker has a field for it.
     pub fn headers(&self, prefix: &str) -> Vec<(String, String)> {
         let time = Timestamp::from(self.time).to_string();
         let attributes: [(&str, &str); 6] = [

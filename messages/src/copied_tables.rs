@@ -1,21 +1,25 @@
 //! Checks for tables that are a logical copy of another PostgreSQL server's.
 //!
-//! While a subscription or `pg_restore` fills the tables, a relay would miss messages or send those that the origin sends, too, and a
-//! consumer would repeat effects whose marks have not arrived. Afterwards a sequence may be behind its table, because a subscription copies
-//! none, and new messages would overtake the copied ones. On MariaDB an inserted row advances the counter of its table.
+//! While a subscription or `pg_restore` fills the tables, a relay would miss messages or send those that the
+//! origin sends, too, and a consumer would repeat effects whose marks have not arrived. Afterwards a sequence
+//! may be behind its table, because a subscription copies none, and new messages would overtake the copied
+//! ones. On MariaDB an inserted row advances the counter of its table.
 
 use unanimo_sql::{BoxError, Dialect, Sql, Value};
 
-/// Returns a row if a subscription has yet to copy one of the tables in `$1`, or is running. A disabled one is harmless after its copy.
+/// Returns a row if a subscription has yet to copy one of the tables in `$1`, or is running. A disabled one
+/// is harmless after its copy.
 const FIND_SUBSCRIBED: &str = "select 1 from pg_subscription_rel \
      where srrelid in (select to_regclass(name)::oid from unnest(string_to_array($1::text, ' ')) name) \
      and (srsubstate not in ('r', 's') or srsubid in (select subid from pg_stat_subscription where pid is not null))";
 
-/// Returns a row if one of the tables in `$1` has no primary key, which `pg_restore` adds after the rows and the sequences.
+/// Returns a row if one of the tables in `$1` has no primary key, which `pg_restore` adds after the rows and
+/// the sequences.
 const FIND_KEYLESS: &str = "select 1 from unnest(string_to_array($1::text, ' ')) name where to_regclass(name) is not null \
      and not exists (select from pg_index where indrelid = to_regclass(name)::oid and indisprimary)";
 
-/// Returns a row if the table exists, and the role may read it. A sender's role may be allowed only to insert.
+/// Returns a row if the table exists, and the role may read it. A sender's role may be allowed only to
+/// insert.
 const FIND_TABLE: &str = "select 1 where has_table_privilege(to_regclass($1::text)::oid, 'select')";
 
 /// The column that orders the messages of a table.
@@ -24,7 +28,8 @@ pub(crate) struct Sequence {
     column: &'static str,
     /// Returns a row if the sequence is behind, and the role may see that.
     find_behind: &'static str,
-    /// Advances it, if the role may. Adds a margin, so that it does not set back a sequence that others draw from meanwhile.
+    /// Advances it, if the role may. Adds a margin, so that it does not set back a sequence that others draw
+    /// from meanwhile.
     advance: &'static str,
 }
 
@@ -72,7 +77,8 @@ impl Sequence {
     }
 }
 
-/// Fails while one of these tables, whose names are separated by spaces, is being filled. Ignores those that do not exist.
+/// Fails while one of these tables, whose names are separated by spaces, is being filled. Ignores those that
+/// do not exist.
 pub(crate) async fn refuse_unfinished_copy(sql: &mut impl Sql, tables: &str) -> Result<(), BoxError> {
     if sql.dialect() != Dialect::Postgres {
         return Ok(());

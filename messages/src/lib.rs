@@ -7,11 +7,6 @@
     reason = "an unreadable message is smaller than a readable one"
 )]
 
-/// Compiles the readme's examples as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
-
 #[cfg(feature = "broker")]
 pub mod broker;
 mod causes;

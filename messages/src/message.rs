@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::offset::Offset;
 
-/// A message. Brokers carry its fields as CloudEvents headers in binary mode, so consumers without this library can read them.
+/// A message. Brokers carry its fields as CloudEvents headers in binary mode, so consumers without this
+/// library can read them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// Identifies the message: equal in all its deliveries.
@@ -16,7 +17,8 @@ pub struct Message {
     pub source: String,
     /// Its destination: a subject, a topic, a queue.
     pub topic: String,
-    /// The subject of the event, such as an order's number (`subject`). Messages of one key arrive in the order of their commits.
+    /// The subject of the event, such as an order's number (`subject`). Messages of one key arrive in the
+    /// order of their commits.
     pub key: String,
     /// The kind of event, such as `OrderPlaced` (`type`).
     pub kind: String,
@@ -30,8 +32,8 @@ pub struct Message {
     pub offset: Option<Offset>,
     /// The media type of the payload, such as `application/json`.
     pub content_type: Option<String>,
-    /// All further headers, by their names in lower case, such as `tracestate`. The name of a CloudEvents attribute begins with `ce-`,
-    /// whichever prefix the broker uses: `ce-dataschema`.
+    /// All further headers, by their names in lower case, such as `tracestate`. The name of a CloudEvents
+    /// attribute begins with `ce-`, whichever prefix the broker uses: `ce-dataschema`.
     pub headers: BTreeMap<String, String>,
     /// The content, which is opaque to brokers and to this library.
     pub payload: Bytes,

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The position of a delivery in a partition, which [`Inbox::once`](crate::Inbox::once) stores with the message's effects.
+/// The position of a delivery in a partition, which [`Inbox::once`](crate::Inbox::once) stores with the
+/// message's effects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offset {
     /// Only this consumer's inbox stores the offset: a handler may mark the message in other inboxes, too.

@@ -6,7 +6,8 @@ use crate::message::Message;
 
 /// A connection for publishing to a broker. It reconnects automatically.
 pub trait Publisher: Send + Sync + 'static {
-    /// Checks the address and the options without connecting, so that a relay with a wrong one does not start.
+    /// Checks the address and the options without connecting, so that a relay with a wrong one does not
+    /// start.
     ///
     /// # Errors
     ///
@@ -15,8 +16,8 @@ pub trait Publisher: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Sends a message, and returns when the broker has confirmed that it is stored and has a destination. Calls run concurrently, but at
-    /// most one for each key, so that the messages of a key keep their order.
+    /// Sends a message, and returns when the broker has confirmed that it is stored and has a destination.
+    /// Calls run concurrently, but at most one for each key, so that the messages of a key keep their order.
     ///
     /// # Errors
     ///
@@ -27,14 +28,15 @@ pub trait Publisher: Send + Sync + 'static {
 /// The broker has not confirmed a message.
 #[derive(Debug, Error)]
 pub enum PublishError {
-    /// The broker cannot be reached, is full, did not answer, or lacks the queue. The message itself is not at fault, and may
-    /// have been stored.
+    /// The broker cannot be reached, is full, did not answer, or lacks the queue. The message itself is not
+    /// at fault, and may have been stored.
     #[error("the broker is unavailable: {reason}")]
     Unavailable {
         /// The cause and its remedy.
         reason: String,
     },
-    /// The broker refuses this message permanently, for example because it is too large. Other messages can be sent.
+    /// The broker refuses this message permanently, for example because it is too large. Other messages can
+    /// be sent.
     #[error("the broker refuses the message: {reason}")]
     Refused {
         /// The cause and its remedy.

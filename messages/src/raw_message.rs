@@ -1,9 +1,10 @@
 //! Reads a message as a broker has delivered it.
 //!
-//! Producers follow one of three conventions, which are tried in this order. A CloudEvent in *structured mode* has the content type
-//! `application/cloudevents+json`, and its attributes and data in the body. One in *binary mode*, as the relay sends it, has its attributes
-//! in headers. A *plain* message has neither, but an id in the field that its broker has for that. Anything else is [`Unreadable`], and a
-//! consumer's [mapping](crate::Consumer::map_unreadable) may still read it.
+//! Producers follow one of three conventions, which are tried in this order. A CloudEvent in *structured
+//! mode* has the content type `application/cloudevents+json`, and its attributes and data in the body. One in
+//! *binary mode*, as the relay sends it, has its attributes in headers. A *plain* message has neither, but an
+//! id in the field that its broker has for that. Anything else is [`Unreadable`], and a consumer's
+//! [mapping](crate::Consumer::map_unreadable) may still read it.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -23,25 +24,29 @@ const STRUCTURED: &str = "application/cloudevents";
 /// Names and values, of headers or of attributes.
 type Fields = BTreeMap<String, String>;
 
-/// A delivery, in the terms that all brokers have in common. An adapter fills it in, and [parses](Self::parse) it.
+/// A delivery, in the terms that all brokers have in common. An adapter fills it in, and
+/// [parses](Self::parse) it.
 #[derive(Clone, Debug, Default)]
 pub struct RawMessage {
     /// The broker's own id or position of this delivery, which identifies it if it is unreadable.
     pub position: String,
     /// The topic from which it came.
     pub topic: String,
-    /// The key by which the broker has ordered it, such as the key of a Kafka record. It takes precedence over the event's subject.
+    /// The key by which the broker has ordered it, such as the key of a Kafka record. It takes precedence
+    /// over the event's subject.
     pub key: Option<String>,
     /// The id that its producer has put into the broker's field for that, such as AMQP's `message-id`.
     pub id: Option<String>,
-    /// Its headers, with decoded values. A content type that the broker keeps elsewhere goes here, too, as `content-type`.
+    /// Its headers, with decoded values. A content type that the broker keeps elsewhere goes here, too, as
+    /// `content-type`.
     pub headers: Vec<(String, String)>,
     /// Its body.
     pub payload: Bytes,
 }
 
 impl RawMessage {
-    /// Reads the message. `prefix` begins the names of attributes in the broker's CloudEvents binding, such as `ce-`.
+    /// Reads the message. `prefix` begins the names of attributes in the broker's CloudEvents binding, such
+    /// as `ce-`.
     ///
     /// # Errors
     ///
@@ -51,7 +56,8 @@ impl RawMessage {
             .map_err(|reason| self.reject(prefix, reason))
     }
 
-    /// Gives the message up as unreadable, for a reason that only the adapter can see, such as a header that is not text.
+    /// Gives the message up as unreadable, for a reason that only the adapter can see, such as a header that
+    /// is not text.
     pub fn reject(self, prefix: &str, reason: String) -> Unreadable {
         Unreadable {
             reason,

@@ -3,8 +3,8 @@
 use unanimo_sql::schema::CONSUMER;
 use unanimo_sql::{BoxError, Dialect, Sql};
 
-/// The tables of inboxes and dead letters, as SQL for a migration. Consumers look for them in the connection's `search_path`, or in its
-/// database.
+/// The tables of inboxes and dead letters, as SQL for a migration. Consumers look for them in the
+/// connection's `search_path`, or in its database.
 pub fn consumer_tables(dialect: Dialect) -> String {
     CONSUMER.script(dialect)
 }

@@ -19,8 +19,9 @@ pub trait Subscriber: Send + 'static {
     /// See [`SubscribeError`]. The next call retries.
     fn receive(&mut self) -> impl Future<Output = Result<Delivery<Self::Receipt>, SubscribeError>> + Send;
 
-    /// Acknowledges messages whose effects are committed, or which are stored as dead letters. The caller passes at least one receipt.
-    /// After an error the broker redelivers some of the messages, and the inbox detects the duplicates.
+    /// Acknowledges messages whose effects are committed, or which are stored as dead letters. The caller
+    /// passes at least one receipt. After an error the broker redelivers some of the messages, and the inbox
+    /// detects the duplicates.
     ///
     /// # Errors
     ///
@@ -30,8 +31,9 @@ pub trait Subscriber: Send + 'static {
         receipts: Vec<Self::Receipt>,
     ) -> impl Future<Output = Result<(), SubscribeError>> + Send;
 
-    /// Ends the subscription, and waits until the broker can give its messages to other subscribers. A [`Consumer`](crate::Consumer) calls
-    /// this when it stops. Dropping the subscriber does not wait, so the process may exit before the subscription has ended.
+    /// Ends the subscription, and waits until the broker can give its messages to other subscribers. A
+    /// [`Consumer`](crate::Consumer) calls this when it stops. Dropping the subscriber does not wait, so the
+    /// process may exit before the subscription has ended.
     fn close(self) -> impl Future<Output = ()> + Send
     where
         Self: Sized,

@@ -1,4 +1,5 @@
-//! Background tasks: they confirm durable records, time out callers, store finished branches and forget closed ones.
+//! Background tasks: they confirm durable records, time out callers, store finished branches and forget
+//! closed ones.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use unanimo_core::{ParticipantId, error_chain};
-use unanimo_proto::exchange::yield_to_ready_tasks;
+use unanimo_transport::exchange::yield_to_ready_tasks;
 
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
@@ -20,8 +21,8 @@ use crate::storage::Store;
 /// Interval of the scan for timed-out callers. A timeout may fire late by up to this interval.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Throttle: the delay after each check of the journal, in multiples of the check's duration. The check may be slow, because no caller
-/// waits for its result.
+/// Throttle: the delay after each check of the journal, in multiples of the check's duration. The check may
+/// be slow, because no caller waits for its result.
 const CHECK_THROTTLE_FACTOR: u32 = 20;
 
 /// Minimum delay after a check of the journal.
@@ -69,8 +70,8 @@ pub(crate) fn spawn_folder_tasks(
     spawn_supervised(lifecycle, checking);
 }
 
-/// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message. This is a separate task, so that
-/// the journal's writer never waits for a branch.
+/// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message.
+/// This is a separate task, so that the journal's writer never waits for a branch.
 async fn confirm_recorded(branches: Arc<Branches>, journal: Arc<dyn Journal>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -84,13 +85,15 @@ async fn confirm_recorded(branches: Arc<Branches>, journal: Arc<dyn Journal>, li
     }
 }
 
-/// Fails all pending calls once the participant has stopped, so that no call has to watch for the stop itself.
+/// Fails all pending calls once the participant has stopped, so that no call has to watch for the stop
+/// itself.
 async fn cancel_on_stop(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     let reason = lifecycle.stopped().await;
     branches.cancel_all(&reason);
 }
 
-/// Refuses callers whose timeout has passed. It scans all branches, because a timer for each call would cost as much as answering the call.
+/// Refuses callers whose timeout has passed. It scans all branches, because a timer for each call would cost
+/// as much as answering the call.
 async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     let scanning = async {
         loop {
@@ -108,8 +111,9 @@ async fn expire_waiters(branches: Arc<Branches>, lifecycle: Arc<Lifecycle>) {
     }
 }
 
-/// Flushes Prepared records without waiting for the journal's linger. The task first yields to ready tasks, so that the records of branches
-/// that are preparing share an fsync: an fsync costs more than the rest of a transaction.
+/// Flushes Prepared records without waiting for the journal's linger. The task first yields to ready tasks,
+/// so that the records of branches that are preparing share an fsync: an fsync costs more than the rest of a
+/// transaction.
 async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
@@ -124,8 +128,8 @@ async fn flush_prepared(store: Arc<Store>, lifecycle: Arc<Lifecycle>) {
     }
 }
 
-/// Calls the resource manager's `forget` for committed transactions. This is a separate task, because the branch table must not wait for
-/// the resource manager.
+/// Calls the resource manager's `forget` for committed transactions. This is a separate task, because the
+/// branch table must not wait for the resource manager.
 async fn forget_ended(calls: Arc<ResourceCalls>, ended: Arc<EndedTransactions>, lifecycle: Arc<Lifecycle>) {
     let forgetting = async {
         loop {
@@ -142,9 +146,10 @@ async fn forget_ended(calls: Arc<ResourceCalls>, ended: Arc<EndedTransactions>, 
     }
 }
 
-/// Verifies the part of the journal that recovery did not read, so that damage is reported while the branch table still has that part's
-/// branches. Reads are small and throttled, because the journal's writer needs the disk in between, and because a stopping participant
-/// cannot release its data folder until the current read ends.
+/// Verifies the part of the journal that recovery did not read, so that damage is reported while the branch
+/// table still has that part's branches. Reads are small and throttled, because the journal's writer needs
+/// the disk in between, and because a stopping participant cannot release its data folder until the current
+/// read ends.
 async fn check_unread(
     store: Arc<Store>,
     counters: Arc<Counters>,

@@ -13,8 +13,8 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// Runs blocking work on tokio's blocking pool, and propagates its panic. If the runtime is shutting down and refuses the work, this future
-/// stays pending until the runtime drops it.
+/// Runs blocking work on tokio's blocking pool, and propagates its panic. If the runtime is shutting down and
+/// refuses the work, this future stays pending until the runtime drops it.
 pub(crate) async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,

@@ -16,11 +16,12 @@ use unanimo_core::{
 };
 use unanimo_journal::{AppendError, OpenError, Sequence};
 use unanimo_proto::storage::UnreadableRecord;
-use unanimo_proto::transport::PlainTextRefused;
 use unanimo_proto::{BadContext, ErrorReason, refusal, with_retry_after};
 use unanimo_table::TableError;
+use unanimo_transport::PlainTextRefused;
 
-/// Retry hint during startup or above a limit. It is long enough for a few group commits, which free capacity.
+/// Retry hint during startup or above a limit. It is long enough for a few group commits, which free
+/// capacity.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A participant failed to start. It accepted no traffic, and recorded at most a new generation.
@@ -97,7 +98,8 @@ pub enum StartError {
         /// The generation found after it.
         found: Generation,
     },
-    /// The branch table covers records that the journal does not have: the table or the journal is an old copy.
+    /// The branch table covers records that the journal does not have: the table or the journal is an old
+    /// copy.
     #[error(
         "the branch table is complete up to record {table}, but the journal ends with record {journal}: \
          the table or the journal was restored from an old copy; restore both from the same copy"
@@ -108,7 +110,8 @@ pub enum StartError {
         /// The last record of the journal.
         journal: Sequence,
     },
-    /// The resource manager lists a transaction as prepared that it has already committed: its data is an old copy.
+    /// The resource manager lists a transaction as prepared that it has already committed: its data is an old
+    /// copy.
     #[error(
         "the resource manager holds transaction {transaction} prepared, but it was committed: \
          its data is older than the journal; restore both from the same copy. After a failover, commit the transaction in the \
@@ -118,8 +121,8 @@ pub enum StartError {
         /// The committed transaction that is listed as prepared.
         transaction: TransactionId,
     },
-    /// The resource manager has prepared a transaction that is closed (R7) and unknown here. It may have been committed and
-    /// forgotten, so it is not rolled back automatically.
+    /// The resource manager has prepared a transaction that is closed (R7) and unknown here. It may have been
+    /// committed and forgotten, so it is not rolled back automatically.
     #[error(
         "the resource manager holds transaction {transaction} prepared, but it is closed and forgotten here: it may have \
          been committed. Look it up at the transaction's other services. If the resource manager was restored from an old \
@@ -136,15 +139,15 @@ pub enum StartError {
          (`ResourceManager::shared_journal`)"
     )]
     NoJournal,
-    /// There is both a data folder and a database for the journal. The resource manager would expect promises through its shared journal,
-    /// so a Yes would not be durable.
+    /// There is both a data folder and a database for the journal. The resource manager would expect promises
+    /// through its shared journal, so a Yes would not be durable.
     #[error(
         "the participant has a data folder, but its resource manager is set up for a participant without one: connect to the database \
          with the same ParticipantOptions that start the participant, and leave `shares_journal` unchanged"
     )]
     TwoJournals,
-    /// The participant has a database, but its resource manager hides a check of it. The participant could then roll back the promises of
-    /// another folder, or leave its own prepared forever.
+    /// The participant has a database, but its resource manager hides a check of it. The participant could
+    /// then roll back the promises of another folder, or leave its own prepared forever.
     #[error(
         "the participant's database cannot be checked, because its resource manager lacks `{method}`: a resource manager that wraps a \
          database adapter has to forward this method"
@@ -153,7 +156,8 @@ pub enum StartError {
         /// The method of [`ResourceManager`](crate::ResourceManager).
         method: &'static str,
     },
-    /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes apart by it.
+    /// The address is unspecified, such as `0.0.0.0`. The cluster could not tell the participant's processes
+    /// apart by it.
     #[error("the address {address} names no host: use the address at which coordinators reach this process")]
     NoHost {
         /// The unspecified address, as given.
@@ -187,8 +191,8 @@ pub enum StartError {
 pub enum StopReason {
     /// [`Participant::shutdown`](crate::Participant::shutdown) was called.
     Shutdown,
-    /// The journal or the branch table failed, so the state of the disk is unknown. The process must exit, and restart with a
-    /// working disk (R10).
+    /// The journal or the branch table failed, so the state of the disk is unknown. The process must exit,
+    /// and restart with a working disk (R10).
     StorageFailed {
         /// The error of the journal or the branch table.
         source: Arc<dyn Error + Send + Sync>,
@@ -198,12 +202,13 @@ pub enum StopReason {
         /// The error that the resource manager returned.
         source: Arc<dyn Error + Send + Sync>,
     },
-    /// A bug: an assertion of this crate failed in a state change of a branch, or in a background task. The process must exit and restart:
-    /// the journal is correct, but the state in memory may not be. Also reported if the runtime that runs a shutdown is dropped before the
-    /// shutdown completes.
+    /// A bug: an assertion of this crate failed in a state change of a branch, or in a background task. The
+    /// process must exit and restart: the journal is correct, but the state in memory may not be. Also
+    /// reported if the runtime that runs a shutdown is dropped before the shutdown completes.
     Broken,
-    /// The cluster has seen a later position of this participant than its journal contains. Either the participant runs from an old copy of
-    /// its data, or another process runs in its place (R11). A restart does not help. The message has the address that the cluster knows.
+    /// The cluster has seen a later position of this participant than its journal contains. Either the
+    /// participant runs from an old copy of its data, or another process runs in its place (R11). A restart
+    /// does not help. The message has the address that the cluster knows.
     Outdated {
         /// The cluster's message.
         message: String,
@@ -273,11 +278,12 @@ pub enum JoinError {
         /// Why the operation was refused.
         reason: String,
     },
-    /// Another operation of the transaction is running here; nothing was changed. Run a transaction's operations one at a time.
+    /// Another operation of the transaction is running here; nothing was changed. Run a transaction's
+    /// operations one at a time.
     #[error("another operation of this transaction is running here; nothing was done")]
     Busy,
-    /// Another copy of the call has joined, for example because a proxy retried it; nothing was done. If the client gets the reply of this
-    /// copy, it lacks the other one's result, and can only abort.
+    /// Another copy of the call has joined, for example because a proxy retried it; nothing was done. If the
+    /// client gets the reply of this copy, it lacks the other one's result, and can only abort.
     #[error("another copy of this call has joined the transaction; nothing was done")]
     Repeated,
     /// The context is invalid, expired or of another cluster; nothing was done.
@@ -294,10 +300,12 @@ pub enum JoinError {
     /// The call has already been answered, so its reply cannot report the operation; nothing was done.
     #[error("the call has already returned and takes no more operations; nothing was done")]
     TooLate,
-    /// The participant does not admit the operation, for example while it starts or is overloaded; nothing was done.
+    /// The participant does not admit the operation, for example while it starts or is overloaded; nothing
+    /// was done.
     #[error("{}", .0.message())]
     NotStarted(Status),
-    /// The participant stopped during the call. The transaction's holds here are lost, so it can only be aborted.
+    /// The participant stopped during the call. The transaction's holds here are lost, so it can only be
+    /// aborted.
     #[error("{}", .0.message())]
     Unknown(Status),
 }
@@ -338,7 +346,8 @@ pub(crate) enum Refusal {
     Unrestored,
     /// The cluster has not confirmed this start yet, so new transactions are refused (R11).
     Unregistered,
-    /// The commit was applied, but cannot be acknowledged until the confirmation of this start is durable (R11).
+    /// The commit was applied, but cannot be acknowledged until the confirmation of this start is durable
+    /// (R11).
     Unconfirmed,
     /// A shutdown has begun.
     ShuttingDown,

@@ -1,5 +1,5 @@
-//! Heartbeats of a process in a shared journal. One task sends them from the end of recovery until the process leaves, and applies the
-//! state that they return, so a stale reply never overwrites a newer one.
+//! Heartbeats of a process in a shared journal. One task sends them from the end of recovery until the
+//! process leaves, and applies the state that they return, so a stale reply never overwrites a newer one.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::{ParticipantOptions, ResourceError};
 /// Time without a successful heartbeat after which the process reports that it is not ready.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval of the warnings while another process has the address of this process. It exceeds the time for which a dead predecessor stays
-/// listed.
+/// Interval of the warnings while another process has the address of this process. It exceeds the time for
+/// which a dead predecessor stays listed.
 const ADDRESS_CONFLICT_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(crate) struct Heartbeats {
@@ -65,8 +65,8 @@ impl Heartbeats {
         }
     }
 
-    /// Sends the first heartbeat, which is all that recovery needs: the database keeps the holds, and other running processes may serve
-    /// the promises. None if the participant stops.
+    /// Sends the first heartbeat, which is all that recovery needs: the database keeps the holds, and other
+    /// running processes may serve the promises. None if the participant stops.
     pub(crate) async fn enter(&self) -> Option<()> {
         let heartbeat = || self.shared.journal.heartbeat(&self.options.address);
         let state = self.supervisor.retry_until_done("heartbeat", heartbeat).await?;
@@ -75,7 +75,8 @@ impl Heartbeats {
         Some(())
     }
 
-    /// Runs until the process has left or stopped. Continues during a shutdown, because the other processes would fence its last calls.
+    /// Runs until the process has left or stopped. Continues during a shutdown, because the other processes
+    /// would fence its last calls.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -85,7 +86,8 @@ impl Heartbeats {
         }
     }
 
-    /// The state that the next regular heartbeat returns. None if that heartbeat fails. Never resolves after the last heartbeat.
+    /// The state that the next regular heartbeat returns. None if that heartbeat fails. Never resolves after
+    /// the last heartbeat.
     pub(crate) fn next(&self) -> impl Future<Output = Option<SharedState>> + use<> {
         let (waiter, state) = oneshot::channel();
         self.waiters().push(waiter);
@@ -104,7 +106,8 @@ impl Heartbeats {
         self.address_registered.notify_one();
     }
 
-    /// Removes this process from those that share the journal. If that fails, the other processes remove it later.
+    /// Removes this process from those that share the journal. If that fails, the other processes remove it
+    /// later.
     pub(crate) async fn leave(&self) {
         *self.status.lock().await = HeartbeatStatus::Ended;
         let call = async { self.shared.journal.leave().await };
@@ -131,7 +134,8 @@ impl Heartbeats {
         }
     }
 
-    /// None while the database is unavailable, which is logged once. A failure of the journal stops the participant (R10).
+    /// None while the database is unavailable, which is logged once. A failure of the journal stops the
+    /// participant (R10).
     async fn send(&self, status: &mut HeartbeatStatus) -> Option<SharedState> {
         match self.shared.journal.heartbeat(&self.options.address).await {
             Ok(state) => {
@@ -182,7 +186,8 @@ impl Heartbeats {
 
     /// Reports readiness in a separate loop, because a heartbeat may hang for longer than the timeout.
     async fn report_readiness(&self) {
-        // Waits for the registration. Otherwise a rolling deployment could stop all processes whose addresses the cluster knows.
+        // Waits for the registration. Otherwise a rolling deployment could stop all processes whose addresses
+        // the cluster knows.
         self.address_registered.notified().await;
         loop {
             let succeeded = timeout(READINESS_TIMEOUT, self.succeeded.notified()).await;

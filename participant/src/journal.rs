@@ -1,14 +1,16 @@
-//! The journal of a participant: where its promises are durable, and how it knows the outcomes of finished branches.
+//! The journal of a participant: where its promises are durable, and how it knows the outcomes of finished
+//! branches.
 //!
 //! The branches run on one trait, [`Journal`], which has two implementations:
 //!
-//! - [`FolderJournal`] belongs to one process. The resource manager votes, and the branch then appends its own Prepared record to files in
-//!   the data folder. A table indexes the finished branches.
-//! - [`DatabaseJournal`] is shared by identical processes, in the database of their service. The database writes the promise together with
-//!   the work, and marks each commit. A process keeps only hints in memory.
+//! - [`FolderJournal`] belongs to one process. The resource manager votes, and the branch then appends its
+//!   own Prepared record to files in the data folder. A table indexes the finished branches.
+//! - [`DatabaseJournal`] is shared by identical processes, in the database of their service. The database
+//!   writes the promise together with the work, and marks each commit. A process keeps only hints in memory.
 //!
-//! The trait includes the calls of the resource manager for a branch, because with a shared journal these calls write the records.
-//! Recovery and registration differ from the first step on, and have a component for each kind of journal.
+//! The trait includes the calls of the resource manager for a branch, because with a shared journal these
+//! calls write the records. Recovery and registration differ from the first step on, and have a component for
+//! each kind of journal.
 
 mod database;
 mod folder;
@@ -23,7 +25,8 @@ pub(crate) use self::folder::FolderJournal;
 use crate::error::Refusal;
 use crate::{Bytes, Durable, Settlement, StopReason, StuckCall};
 
-/// A call that retries as its kind requires. It returns None if the participant stops, which leaves the result unknown.
+/// A call that retries as its kind requires. It returns None if the participant stops, which leaves the
+/// result unknown.
 pub(crate) type Call<'a, T> = BoxFuture<'a, Option<T>>;
 
 /// What a branch holds in the resource manager.
@@ -51,7 +54,8 @@ pub(crate) struct PendingDecision {
     pub(crate) end: Record,
 }
 
-/// The durable side of the branches. Methods that return no future run under the lock of a shard, and never wait for a forced write.
+/// The durable side of the branches. Methods that return no future run under the lock of a shard, and never
+/// wait for a forced write.
 pub(crate) trait Journal: Send + Sync + 'static {
     /// Runs the operation of a one-shot transaction, and votes.
     fn prepare(
@@ -70,7 +74,8 @@ pub(crate) trait Journal: Send + Sync + 'static {
     /// Votes on the work of an interactive transaction.
     fn vote(&self, transaction: TransactionId, redo: Bytes, request: PrepareRequest) -> Call<'_, Resolution>;
 
-    /// Checks the vote of a branch just before it is sent. `promised_to` is the cluster that got the branch's promise.
+    /// Checks the vote of a branch just before it is sent. `promised_to` is the cluster that got the branch's
+    /// promise.
     fn check_vote(
         &self,
         branch: &Branch,
@@ -84,11 +89,12 @@ pub(crate) trait Journal: Send + Sync + 'static {
     /// Releases what a branch holds. Also returns None if an operator has applied the decision.
     fn abort(&self, transaction: TransactionId, holds: Holds) -> Call<'_, ()>;
 
-    /// Makes durable the commits that have returned [`Durable::AfterSync`]. A shared journal returns the position of the sync, which
-    /// covers only commits that began in its generation.
+    /// Makes durable the commits that have returned [`Durable::AfterSync`]. A shared journal returns the
+    /// position of the sync, which covers only commits that began in its generation.
     fn sync(&self) -> Call<'_, Option<Witness>>;
 
-    /// Records durably that an operator has applied a decision by hand. For a Commit, a shared journal returns a position that covers it.
+    /// Records durably that an operator has applied a decision by hand. For a Commit, a shared journal
+    /// returns a position that covers it.
     fn settle(
         &self,
         transaction: TransactionId,
@@ -96,8 +102,8 @@ pub(crate) trait Journal: Send + Sync + 'static {
         decision: Option<PendingDecision>,
     ) -> Call<'_, Result<Option<Witness>, StopReason>>;
 
-    /// Appends the record of a branch, and returns its position. Once the record is durable, [`take_recorded`](Self::take_recorded)
-    /// returns the transaction.
+    /// Appends the record of a branch, and returns its position. Once the record is durable,
+    /// [`take_recorded`](Self::take_recorded) returns the transaction.
     fn append(&self, transaction: TransactionId, record: &Record) -> Result<Witness, StopReason>;
 
     /// Appends a tombstone, for which no branch waits (R4).
@@ -118,8 +124,8 @@ pub(crate) trait Journal: Send + Sync + 'static {
     /// The number of finished branches that [`store_finished`](Self::store_finished) has not returned.
     fn unstored(&self) -> usize;
 
-    /// Stores a batch of finished branches for [`finished_branch`](Self::finished_branch), so that they can leave the registry. Returns an
-    /// empty batch if none is ready.
+    /// Stores a batch of finished branches for [`finished_branch`](Self::finished_branch), so that they can
+    /// leave the registry. Returns an empty batch if none is ready.
     fn store_finished(&self) -> BoxFuture<'_, Result<Vec<TransactionId>, StopReason>>;
 
     /// The finished branch of a transaction, if it is stored.

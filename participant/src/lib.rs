@@ -1,7 +1,7 @@
 //! The participant library, which services embed to take part in Unanimo transactions.
 //!
-//! A service implements one trait, [`ResourceManager`]: prepare, commit, abort, restore. This crate adds the gRPC
-//! endpoints, the journal, an index of finished branches, recovery, and inquiries about decisions.
+//! A service implements one trait, [`ResourceManager`]: prepare, commit, abort, restore. This crate adds the
+//! gRPC endpoints, the journal, an index of finished branches, recovery, and inquiries about decisions.
 //!
 //! ```
 //! use std::sync::{Arc, atomic::{AtomicI64, Ordering}};
@@ -58,8 +58,9 @@
 //!
 //! # Interactive transactions
 //!
-//! A service whose own gRPC methods belong to transactions adds a [`JoinLayer`]. A method that is called within a transaction finds its
-//! [`Enlistment`] in the request, and passes its operation through that enlistment to the same [`ResourceManager`].
+//! A service whose own gRPC methods belong to transactions adds a [`JoinLayer`]. A method that is called
+//! within a transaction finds its [`Enlistment`] in the request, and passes its operation through that
+//! enlistment to the same [`ResourceManager`].
 //!
 //! ```
 //! # use unanimo_participant::{Bytes, Enlistment};
@@ -76,42 +77,46 @@
 //!
 //! # Guarantees
 //!
-//! - **A Yes is durable** (R3). It is sent only after its record is on disk. After a restart its holds are restored
-//!   before [`Participant::start`] returns, and only the decision releases them.
-//! - **Effects happen once.** `commit` is retried until it succeeds, and repeated after a crash between its return and
-//!   its record, so it has to be idempotent. It is acknowledged only after that record is on disk.
-//! - **Every message may be duplicated, delayed or reordered** (R9), and a duplicate gets the original answer. A message that contradicts
-//!   the state of its branch is refused, changes nothing, and counts as a violation.
-//! - **No heuristic decisions.** A branch in doubt begins to ask the coordinators after 300 ms, and keeps asking until it has the decision
-//!   (R5).
-//! - **Fail stop** after a failed write (R10), and after a failed assertion in any task: the participant refuses all further
-//!   messages, and [`Participant::stopped`] has the reason.
-//! - **Old copies are detected** (R11). Starts are counted, and no branch is prepared before the cluster has confirmed that the
-//!   journal is complete.
+//! - **A Yes is durable** (R3). It is sent only after its record is on disk. After a restart its holds are
+//!   restored before [`Participant::start`] returns, and only the decision releases them.
+//! - **Effects happen once.** `commit` is retried until it succeeds, and repeated after a crash between its
+//!   return and its record, so it has to be idempotent. It is acknowledged only after that record is on disk.
+//! - **Every message may be duplicated, delayed or reordered** (R9), and a duplicate gets the original
+//!   answer. A message that contradicts the state of its branch is refused, changes nothing, and counts as a
+//!   violation.
+//! - **No heuristic decisions.** A branch in doubt begins to ask the coordinators after 300 ms, and keeps
+//!   asking until it has the decision (R5).
+//! - **Fail stop** after a failed write (R10), and after a failed assertion in any task: the participant
+//!   refuses all further messages, and [`Participant::stopped`] has the reason.
+//! - **Old copies are detected** (R11). Starts are counted, and no branch is prepared before the cluster has
+//!   confirmed that the journal is complete.
 //! - **Everything is bounded** (R14): see [`ParticipantOptions`].
 //!
 //! # Metrics
 //!
-//! A service that installs a recorder of the [`metrics`](https://docs.rs/metrics) crate before it starts the participant
-//! gets times in doubt, votes, refusals and more; `docs/operations/participant-metrics.md` lists them.
-//! [`Participant::statistics`] has the most important ones without a recorder.
+//! A service that installs a recorder of the [`metrics`](https://docs.rs/metrics) crate before it starts the
+//! participant gets times in doubt, votes, refusals and more; `docs/reference/participant-metrics.md` lists
+//! them. [`Participant::statistics`] has the most important ones without a recorder.
 //!
 //! # How it works
 //!
-//! The state machine of a branch is [`unanimo_core::Branch`]; this crate gives it inputs, and executes its effects in order. A
-//! branch in flight is in memory and in the journal. A finished one moves to the branch table, in batches, once its record is
-//! durable; replay restores the entries that the table loses in a crash. A bookmark in the table lets a start skip the part of the
-//! journal that the table covers; `participant/README.md` shows why that loses no prepared branch.
+//! The state machine of a branch is [`unanimo_core::Branch`]; this crate gives it inputs, and executes its
+//! effects in order. A branch in flight is in memory and in the journal. A finished one moves to the branch
+//! table, in batches, once its record is durable; replay restores the entries that the table loses in a
+//! crash. A bookmark in the table lets a start skip the part of the journal that the table covers;
+//! `participant/README.md` shows why that loses no prepared branch.
 //!
-//! Coordinators send the watermark below which transactions are closed (R7). In the background the participant makes it
-//! durable, drops finished branches below it from the branch table, and releases the beginning of the journal up to the
-//! first record of a promise in doubt or of a branch that is not closed. An operation of a closed transaction is refused as
-//! expired; an Abort, and a Commit of a forgotten branch, are acknowledged without effect.
+//! Coordinators send the watermark below which transactions are closed (R7). In the background the
+//! participant makes it durable, drops finished branches below it from the branch table, and releases the
+//! beginning of the journal up to the first record of a promise in doubt or of a branch that is not closed.
+//! An operation of a closed transaction is refused as expired; an Abort, and a Commit of a forgotten branch,
+//! are acknowledged without effect.
 //!
 //! # Limits
 //!
-//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such promise. If a custom resource
-//! manager's data is older than the journal, the participant can detect that only from the transactions that it lists as prepared.
+//! A promise in doubt is never copied forward, so the journal keeps every record since the oldest such
+//! promise. If a custom resource manager's data is older than the journal, the participant can detect that
+//! only from the transactions that it lists as prepared.
 
 mod background;
 mod backoff;
@@ -153,9 +158,10 @@ pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use statistics::{InDoubtTimes, Statistics};
 pub use unanimo_core::{ClusterId, ParticipantId, TransactionId};
 pub use unanimo_journal::DiskExecutor;
-pub use unanimo_proto::transport::{Credentials, CredentialsError, Peer};
 pub use unanimo_proto::{BadContext, Context};
+pub use unanimo_transport::{Credentials, CredentialsError, Peer};
 
-// An alias for backward compatibility. It is a re-export, because a program cannot import variants through a type alias.
+// An alias for backward compatibility. It is a re-export, because a program cannot import variants through a
+// type alias.
 #[doc(hidden)]
 pub use unanimo_journal::DiskExecutor as Writing;

@@ -1,4 +1,5 @@
-//! The states of a participant, and the calls that each admits. A panic in a supervised task stops the participant.
+//! The states of a participant, and the calls that each admits. A panic in a supervised task stops the
+//! participant.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
@@ -43,14 +44,15 @@ pub(crate) fn spawn_tracked(
     tasks.spawn_on(supervise(lifecycle, task), &lifecycle.runtime)
 }
 
-/// Wraps a detached task. A panic stops the participant, because otherwise the task's work would silently remain undone: for example,
-/// branches in doubt would never inquire.
+/// Wraps a detached task. A panic stops the participant, because otherwise the task's work would silently
+/// remain undone: for example, branches in doubt would never inquire.
 pub(crate) fn supervise<F: Future<Output = ()>>(
     lifecycle: &Arc<Lifecycle>,
     task: F,
 ) -> impl Future<Output = ()> + use<F> {
     let lifecycle = Arc::clone(lifecycle);
-    // Uses combinators to save memory: an async block would store the task's future twice, and each branch may have a task.
+    // Uses combinators to save memory: an async block would store the task's future twice, and each branch
+    // may have a task.
     AssertUnwindSafe(task).catch_unwind().map(move |ended| {
         if let Err(panic) = ended {
             lifecycle.stop(StopReason::Broken);
@@ -64,10 +66,11 @@ pub(crate) struct Lifecycle {
     state: watch::Sender<ParticipantState>,
     /// Whether the cluster has confirmed this start.
     registered: watch::Sender<bool>,
-    /// With a shared journal, false until this process has registered its address, and while its heartbeats are overdue.
+    /// With a shared journal, false until this process has registered its address, and while its heartbeats
+    /// are overdue.
     readiness: watch::Sender<bool>,
-    /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an operation could take the
-    /// resources of those promises.
+    /// Whether operations of new transactions are refused: the holds of earlier promises are missing, and an
+    /// operation could take the resources of those promises.
     refuses_operations: AtomicBool,
     /// Notified when a coordinator of another cluster calls.
     other_cluster: Notify,
@@ -86,8 +89,9 @@ impl Lifecycle {
         }
     }
 
-    /// The runtime that has started the participant. It runs the participant's tasks, because a caller's runtime may end before them. Only
-    /// a shutdown prefers its caller's runtime, because the participant's runtime may have ended or be idle.
+    /// The runtime that has started the participant. It runs the participant's tasks, because a caller's
+    /// runtime may end before them. Only a shutdown prefers its caller's runtime, because the participant's
+    /// runtime may have ended or be idle.
     pub(crate) fn runtime(&self) -> &Handle {
         &self.runtime
     }
@@ -128,7 +132,8 @@ impl Lifecycle {
             return Err(Refusal::Unrestored);
         }
         match &*self.state.borrow() {
-            // A call that was admitted before the shutdown may arrive here after the shutdown has aborted all joined work.
+            // A call that was admitted before the shutdown may arrive here after the shutdown has aborted all
+            // joined work.
             ParticipantState::Draining | ParticipantState::Stopping => Err(Refusal::ShuttingDown),
             ParticipantState::Recovering | ParticipantState::Serving | ParticipantState::Stopped(_) => Ok(()),
         }
@@ -196,7 +201,8 @@ impl Lifecycle {
         });
     }
 
-    /// Refuses new transactions. False if the participant is neither serving nor draining, in which case there is nothing to drain.
+    /// Refuses new transactions. False if the participant is neither serving nor draining, in which case
+    /// there is nothing to drain.
     pub(crate) fn drain(&self) -> bool {
         self.state.send_if_modified(|state| {
             if matches!(state, ParticipantState::Serving) {
@@ -278,7 +284,8 @@ impl StartGuard {
         Self(Some(Arc::clone(lifecycle)))
     }
 
-    /// Disarms the guard after a successful start. From then on, the caller is responsible for stopping the participant.
+    /// Disarms the guard after a successful start. From then on, the caller is responsible for stopping the
+    /// participant.
     pub(crate) fn disarm(mut self) {
         self.0 = None;
     }

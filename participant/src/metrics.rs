@@ -1,17 +1,17 @@
-//! All metrics of a participant: names, labels and meanings. `docs/operations/participant-metrics.md` explains how to read them,
-//! and a test compares the two.
+//! All metrics of a participant: names, labels and meanings. `docs/reference/participant-metrics.md` explains
+//! how to read them, and a test compares the two.
 //!
-//! A service that wants metrics installs a recorder of the `metrics` crate before it starts the participant. Every metric has the
-//! participant's name as a label, to distinguish participants in one process; all other labels have few values, never an id or free text
-//! (R14).
+//! A service that wants metrics installs a recorder of the `metrics` crate before it starts the participant.
+//! Every metric has the participant's name as a label, to distinguish participants in one process; all other
+//! labels have few values, never an id or free text (R14).
 
 use std::time::{Duration, SystemTime};
 
 use metrics::{Counter, Gauge, Histogram, Unit, counter, gauge, histogram};
 use unanimo_core::ParticipantId;
 use unanimo_core::access::RoleKind;
-use unanimo_proto::transport::Credentials;
 use unanimo_proto::{BadContext, ErrorReason};
+use unanimo_transport::Credentials;
 
 use crate::JoinError;
 
@@ -283,7 +283,8 @@ impl Metrics {
         counter!(REFUSALS, "participant" => self.name(), "call" => call.label(), "reason" => reason.as_str())
     }
 
-    /// The counter of messages refused because the caller has this role. `role` is `None` on a plaintext connection.
+    /// The counter of messages refused because the caller has this role. `role` is `None` on a plaintext
+    /// connection.
     pub(crate) fn forbidden(&self, role: Option<RoleKind>) -> Counter {
         let role = role.map_or("none", RoleKind::as_str);
         counter!(FORBIDDEN, "participant" => self.name(), "role" => role)
@@ -406,8 +407,8 @@ mod tests {
         let exported_names: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(exported_names.len(), ALL.len(), "duplicate metric name");
         let page = concat!(
-            include_str!("../../docs/operations/metrics.md"),
-            include_str!("../../docs/operations/participant-metrics.md")
+            include_str!("../../docs/reference/metrics.md"),
+            include_str!("../../docs/reference/participant-metrics.md")
         );
         assert_eq!(named(page, "unanimo_participant_"), exported_names);
     }

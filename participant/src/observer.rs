@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use unanimo_proto::transport::{Clock, Credentials};
+use unanimo_transport::{Clock, Credentials};
 
 use crate::branch::{Branches, BranchesInDoubt};
 use crate::lifecycle::Lifecycle;

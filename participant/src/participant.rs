@@ -17,8 +17,8 @@ use unanimo_core::participant::RecoveredBranch;
 use unanimo_core::{Generation, Position};
 use unanimo_journal::RunningWriter;
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::{Clock, Credentials};
 use unanimo_trace::FailureLog;
+use unanimo_transport::{Clock, Credentials};
 
 use crate::backoff::Jitter;
 use crate::branch::{
@@ -34,8 +34,9 @@ use crate::{DiskExecutor, ParticipantOptions, StartError, Statistics};
 
 /// A running participant. Clones are cheap and refer to the same participant.
 ///
-/// It stops on [`shutdown`](Self::shutdown), or after a fatal failure: see [`stopped`](Self::stopped). Dropping all clones does
-/// not stop it. A killed process loses no prepared branch; `shutdown` is for a graceful stop.
+/// It stops on [`shutdown`](Self::shutdown), or after a fatal failure: see [`stopped`](Self::stopped).
+/// Dropping all clones does not stop it. A killed process loses no prepared branch; `shutdown` is for a
+/// graceful stop.
 #[derive(Clone)]
 pub struct Participant {
     inner: Arc<Inner>,
@@ -100,8 +101,8 @@ struct DatabaseBackend {
 }
 
 impl Participant {
-    /// The generation of this participant: the number of its starts, including this one, and random bits that distinguish this
-    /// start from one on a copy of its data.
+    /// The generation of this participant: the number of its starts, including this one, and random bits that
+    /// distinguish this start from one on a copy of its data.
     pub fn generation(&self) -> Generation {
         self.inner.generation
     }

@@ -1,4 +1,5 @@
-//! Calls between the processes of one participant: a branch that holds work belongs to the process with its database connection.
+//! Calls between the processes of one participant: a branch that holds work belongs to the process with its
+//! database connection.
 
 mod peer_list;
 
@@ -13,7 +14,6 @@ use tonic::{Request, Status};
 use unanimo_core::{BranchInput, ClusterId, ParticipantId, TransactionId, Vote};
 use unanimo_proto::identity::{IdentityHeader, add_cluster_identity};
 use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
-use unanimo_proto::transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::GetBranchRequest;
 use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::participant_client::ParticipantClient;
@@ -21,14 +21,17 @@ use unanimo_proto::{
     AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
 };
 use unanimo_trace::FailureLog;
+use unanimo_transport::{Clock, Connector, MAX_MESSAGE_BYTES};
 
 use self::peer_list::PeerList;
 use crate::shared_journal::SharedState;
 
-/// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that have died.
+/// Maximum number of cached channels. A full cache is cleared, because some channels lead to processes that
+/// have died.
 const MAX_CHANNELS: usize = 256;
 
-/// Timeout of a query for a branch. The caller retries with a new list of processes, because the queried process may have died.
+/// Timeout of a query for a branch. The caller retries with a new list of processes, because the queried
+/// process may have died.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether another process has received a decision that it has not finished applying.
@@ -60,8 +63,8 @@ pub(crate) struct Peers {
     failures: FailureLog,
 }
 
-/// Drop guard: removes a cached channel if its call is cancelled. The connection may be dead, and TCP takes a quarter of an hour to detect
-/// that while data is unacknowledged.
+/// Drop guard: removes a cached channel if its call is cancelled. The connection may be dead, and TCP takes a
+/// quarter of an hour to detect that while data is unacknowledged.
 struct EvictionGuard<'a> {
     peers: &'a Peers,
     address: &'a str,
@@ -172,8 +175,8 @@ impl Peers {
             .note_heartbeat(state.witness.generation, &state.addresses, own_address);
     }
 
-    /// Asks all other processes for a lost cluster's decision. Each process answers only once it has adopted the same cluster as this
-    /// process.
+    /// Asks all other processes for a lost cluster's decision. Each process answers only once it has adopted
+    /// the same cluster as this process.
     pub(crate) async fn find_decision(&self, transaction: TransactionId) -> UnappliedDecision {
         let Some(addresses) = self.list().complete() else {
             if let Some(omitted) = self.failures.admit() {
@@ -227,7 +230,8 @@ impl Peers {
         Ok(reply.into_inner().branch.unwrap_or_default().state())
     }
 
-    /// Builds a request with this process's cluster identity, so that a process of another cluster refuses it.
+    /// Builds a request with this process's cluster identity, so that a process of another cluster refuses
+    /// it.
     fn request<M>(&self, message: M) -> Request<M> {
         let mut request = Request::new(message);
         if let Some(identity) = self.identity.known() {

@@ -38,14 +38,16 @@ impl ResourceError {
         }
     }
 
-    /// The prepared transaction is gone, or the data no longer allows it to be finished, and a retry would not help. The storage is sound.
-    /// The participant [sets the branch aside](crate::ResourceManager#a-promise-that-cannot-be-kept) and keeps serving all other branches.
+    /// The prepared transaction is gone, or the data no longer allows it to be finished, and a retry would
+    /// not help. The storage is sound. The participant [sets the branch
+    /// aside](crate::ResourceManager#a-promise-that-cannot-be-kept) and keeps serving all other branches.
     pub fn promise_lost(source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::failed(LostPromise(source.into()))
     }
 
-    /// Another process works on the transaction, or has promised, committed or closed it. Only for a resource manager with a
-    /// [`SharedJournal`](crate::shared_journal::SharedJournal), in `prepare`. The failed call must hold nothing.
+    /// Another process works on the transaction, or has promised, committed or closed it. Only for a resource
+    /// manager with a [`SharedJournal`](crate::shared_journal::SharedJournal), in `prepare`. The failed call
+    /// must hold nothing.
     #[doc(hidden)]
     pub fn elsewhere() -> Self {
         Self::failed(OtherHolder)

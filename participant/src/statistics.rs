@@ -42,11 +42,13 @@ pub struct Statistics {
     pub inquiries_refused: u64,
     /// Operations of interactive transactions that succeeded.
     pub joined: u64,
-    /// Operations of interactive transactions that failed: refused, or rejected because another one was running.
+    /// Operations of interactive transactions that failed: refused, or rejected because another one was
+    /// running.
     pub joins_refused: u64,
     /// Branches of interactive transactions whose deadline passed before a vote was requested.
     pub joins_expired: u64,
-    /// Calls refused because their context was malformed, of another cluster, expired, or too far ahead of this participant's clock.
+    /// Calls refused because their context was malformed, of another cluster, expired, or too far ahead of
+    /// this participant's clock.
     pub bad_contexts: u64,
     /// Repeated and late messages, which changed nothing.
     pub duplicates: u64,
@@ -60,7 +62,8 @@ pub struct Statistics {
     pub overloads: u64,
     /// Calls of the resource manager that returned `Unavailable` or panicked.
     pub resource_manager_errors: u64,
-    /// Damaged parts of the journal that recovery did not need to read, and that the background check found later. Alert if nonzero (R10).
+    /// Damaged parts of the journal that recovery did not need to read, and that the background check found
+    /// later. Alert if nonzero (R10).
     pub journal_damages: u64,
     /// Whether the cluster has confirmed the registration of this start.
     pub registered: bool,
@@ -70,8 +73,8 @@ pub struct Statistics {
 
 /// A histogram of times in doubt, with a resolution of one millisecond and two significant digits.
 ///
-/// Measured by the wall clock, because a branch may stay in doubt across a restart. A clock jump distorts these times, but has no other
-/// effect (R8).
+/// Measured by the wall clock, because a branch may stay in doubt across a restart. A clock jump distorts
+/// these times, but has no other effect (R8).
 #[derive(Clone, Debug)]
 pub struct InDoubtTimes {
     milliseconds: Histogram<u64>,

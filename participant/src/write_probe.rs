@@ -1,5 +1,5 @@
-//! Answers a leader's probe: which generation runs here, and whether it can write. The leader asks before it lets another generation
-//! [replace this one](unanimo_core::succession).
+//! Answers a leader's probe: which generation runs here, and whether it can write. The leader asks before it
+//! lets another generation [replace this one](unanimo_core::succession).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,8 +14,8 @@ use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::BindingGuard;
 
-/// Maximum wait for a write, well within the leader's timeout. A slower write continues, and the probe gets the result of the last one, so
-/// that a slow disk does not count as a lost database.
+/// Maximum wait for a write, well within the leader's timeout. A slower write continues, and the probe gets
+/// the result of the last one, so that a slow disk does not count as a lost database.
 const WRITE_WAIT: Duration = Duration::from_millis(300);
 
 /// The write that proves access to the database.

@@ -11,8 +11,9 @@ use tonic::codec::{self, DecodeBuf, EncodeBuf};
 /// Maximum capacity of the reused write buffer, in bytes. Larger messages are rare.
 const MAX_REUSED: usize = 64 * 1024;
 
-/// Protobuf codec, wire-compatible with tonic's. tonic's codec checks the capacity of the connection's buffer at every field, which
-/// is slow for messages of many small fields; this codec encodes into its own buffer and copies once.
+/// Protobuf codec, wire-compatible with tonic's. tonic's codec checks the capacity of the connection's buffer
+/// at every field, which is slow for messages of many small fields; this codec encodes into its own buffer
+/// and copies once.
 #[derive(Clone, Debug)]
 pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
 

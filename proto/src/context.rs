@@ -12,12 +12,12 @@
 //!                            only if the participant holds work for a shorter time than remaining_ms
 //! ```
 //!
-//! The number has a header of its own, so that a service that does not know it can still take part. A reply may have several reports, in
-//! several headers or separated by commas.
+//! The number has a header of its own, so that a service that does not know it can still take part. A reply
+//! may have several reports, in several headers or separated by commas.
 //!
-//! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption, truncation and manual
-//! edits. It is not a signature: computing it needs no key. TLS and the services' own authentication prevent forgery, as for every other
-//! field of a call.
+//! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption,
+//! truncation and manual edits. It is not a signature: computing it needs no key. TLS and the services' own
+//! authentication prevent forgery, as for every other field of a call.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -37,8 +37,8 @@ pub const CONTEXT_KEY: &str = "unanimo-context";
 pub const CALL_KEY: &str = "unanimo-call";
 /// Metadata key of the branch report in a reply.
 pub const BRANCH_KEY: &str = "unanimo-branch";
-/// Metadata key of a reply's hold time in milliseconds, counted from the first call that joined. Sent only if it is shorter than
-/// the transaction's remaining time.
+/// Metadata key of a reply's hold time in milliseconds, counted from the first call that joined. Sent only if
+/// it is shorter than the transaction's remaining time.
 pub const HOLD_KEY: &str = "unanimo-hold-ms";
 
 /// Format version of the context, and of the report on a call without a number.
@@ -98,8 +98,8 @@ pub enum BranchState {
     Refused,
 }
 
-/// An invalid context or report. A participant refuses a call with an invalid context, which has no effect on the transaction. An
-/// invalid report leaves the effect of its call unknown.
+/// An invalid context or report. A participant refuses a call with an invalid context, which has no effect on
+/// the transaction. An invalid report leaves the effect of its call unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadContext {
     /// The metadata value is repeated, or not ASCII.
@@ -110,7 +110,7 @@ pub enum BadContext {
     },
     /// The format is unknown.
     #[error(
-        "{key} has an unknown format ({fields} fields, version {version:?}); docs/interactive.md has the formats"
+        "{key} has an unknown format ({fields} fields, version {version:?}); docs/guides/interactive.md has the formats"
     )]
     OtherForm {
         /// The key of the metadata.
@@ -148,7 +148,8 @@ pub enum BadContext {
         /// The id in the rejected context.
         transaction: TransactionId,
     },
-    /// The timestamp in the transaction's id is so far in the future that its records would be retained for too long (R7).
+    /// The timestamp in the transaction's id is so far in the future that its records would be retained for
+    /// too long (R7).
     #[error("transaction {transaction} is at least {ahead:?} ahead of the local clock")]
     Ahead {
         /// The id in the rejected context.
@@ -173,10 +174,11 @@ impl From<BadContext> for Status {
     }
 }
 
-/// The reply to a call of the application that is refused before it reaches its service. `request` has the headers of the call.
+/// The reply to a call of the application that is refused before it reaches its service. `request` has the
+/// headers of the call.
 ///
-/// gRPC reports errors in the headers of a `200 OK`, which any other caller would read as success. Such a caller gets an HTTP error, with
-/// the explanation in the header `grpc-message`.
+/// gRPC reports errors in the headers of a `200 OK`, which any other caller would read as success. Such a
+/// caller gets an HTTP error, with the explanation in the header `grpc-message`.
 pub fn refuse_call<B: Default>(request: &HeaderMap, error: Status) -> http::Response<B> {
     let code = error.code();
     let mut reply = error.into_http();
@@ -207,8 +209,8 @@ impl Context {
         )
     }
 
-    /// Takes the context and the call's number out of the headers of a call, so that a copy of the headers joins no other service. None if
-    /// the call belongs to no transaction.
+    /// Takes the context and the call's number out of the headers of a call, so that a copy of the headers
+    /// joins no other service. None if the call belongs to no transaction.
     pub fn take_from(
         headers: &mut HeaderMap,
         ours: &ClusterId,

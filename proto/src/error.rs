@@ -36,7 +36,8 @@ pub enum ErrorReason {
     OutcomeUnknown,
     /// The decision contradicts a final one.
     Violation,
-    /// The participant or node runs from a copy of its data that is stale, or that duplicates the data of another running process.
+    /// The participant or node runs from a copy of its data that is stale, or that duplicates the data of
+    /// another running process.
     Outdated,
     /// The process is stopping.
     ShuttingDown,
@@ -46,8 +47,8 @@ pub enum ErrorReason {
     StorageFailed,
     /// The state of the node or cluster does not allow the call.
     BadState,
-    /// The transaction is older than the retention window: the cluster has forgotten its outcome, and nothing will happen under its
-    /// id again.
+    /// The transaction is older than the retention window: the cluster has forgotten its outcome, and nothing
+    /// will happen under its id again.
     Expired,
     /// The timestamp of the transaction's id lies too far ahead of the cluster's clocks.
     Premature,
@@ -111,7 +112,8 @@ impl ErrorReason {
             Self::UnknownParticipant => Code::NotFound,
             Self::RequestMismatch => Code::AlreadyExists,
             Self::Overloaded => Code::ResourceExhausted,
-            // Not ABORTED, which callers would read as the outcome. Callers retry after UNAVAILABLE, which is safe.
+            // Not ABORTED, which callers would read as the outcome. Callers retry after UNAVAILABLE, which is
+            // safe.
             Self::OutcomeUnknown | Self::NoLeader | Self::ShuttingDown | Self::Recovering => {
                 Code::Unavailable
             }
@@ -130,7 +132,8 @@ impl ErrorReason {
 
     /// Whether the refusal is permanent: the call started nothing, and a retry gets the same answer.
     ///
-    /// The *transaction* may still have been decided by an earlier call with the same id; only a reply reports an outcome (R13).
+    /// The *transaction* may still have been decided by an earlier call with the same id; only a reply
+    /// reports an outcome (R13).
     pub const fn is_final(self) -> bool {
         match self {
             Self::Malformed
@@ -164,13 +167,14 @@ pub fn refusal(reason: ErrorReason, message: impl Into<String>) -> Status {
     )
 }
 
-/// Refuses a caller without permission. The reason is `MALFORMED`, because released clients know it and treat it as
-/// definite.
+/// Refuses a caller without permission. The reason is `MALFORMED`, because released clients know it and treat
+/// it as definite.
 pub fn forbidden(message: impl Into<String>) -> Status {
     refuse_caller(Code::PermissionDenied, message)
 }
 
-/// As [`forbidden`], for a call without TLS. While a cluster migrates to TLS, another node may still accept the call.
+/// As [`forbidden`], for a call without TLS. While a cluster migrates to TLS, another node may still accept
+/// the call.
 pub fn tls_required(message: impl Into<String>) -> Status {
     refuse_caller(Code::Unauthenticated, message)
 }
@@ -195,7 +199,8 @@ pub fn with_retry_after(reason: ErrorReason, message: impl Into<String>, delay: 
     Status::with_error_details(reason.code(), message.into(), details)
 }
 
-/// The reason of a refusal by Unanimo; none for errors of a proxy, a broken connection or an expired deadline.
+/// The reason of a refusal by Unanimo; none for errors of a proxy, a broken connection or an expired
+/// deadline.
 pub fn reason_of(status: &Status) -> Option<ErrorReason> {
     let info = status.get_details_error_info()?;
     if info.domain != ERROR_DOMAIN {
@@ -224,8 +229,8 @@ pub fn definite(status: &Status) -> bool {
     reason_of(status).is_some_and(ErrorReason::is_final)
 }
 
-/// Whether the call was refused for its content, and so started nothing. A retry can succeed only after `PREMATURE`: the timestamp in the
-/// transaction's id was too far in the future.
+/// Whether the call was refused for its content, and so started nothing. A retry can succeed only after
+/// `PREMATURE`: the timestamp in the transaction's id was too far in the future.
 pub fn refused(status: &Status) -> bool {
     definite(status) || reason_of(status) == Some(ErrorReason::Premature)
 }
@@ -247,11 +252,11 @@ pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<UnsentCall>())
 }
 
-/// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of its connection has refused it
-/// (RFC 9113, section 8.7).
+/// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of
+/// its connection has refused it (RFC 9113, section 8.7).
 ///
-/// The server may have seen the headers, because hyper also reports a `GOAWAY` that arrives between the headers and the body. So this
-/// proves nothing about a method that acts before it has read a message.
+/// The server may have seen the headers, because hyper also reports a `GOAWAY` that arrives between the
+/// headers and the body. So this proves nothing about a method that acts before it has read a message.
 pub fn never_processed(status: &Status) -> bool {
     let is_refused = |error: &h2::Error| {
         error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
@@ -267,8 +272,6 @@ pub fn never_processed(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::{Connector as _, TcpConnector};
-    use crate::v1::{GetOutcomeRequest, coordinator_client::CoordinatorClient};
 
     #[test]
     fn every_reason_round_trips() {
@@ -307,22 +310,6 @@ mod tests {
         let malformed = refusal(ErrorReason::Malformed, "no");
         assert!(refused(&malformed) && definite(&malformed));
         assert!(!refused(&refusal(ErrorReason::NoLeader, "electing")));
-    }
-
-    #[tokio::test]
-    async fn a_refused_connection_is_described_by_its_last_cause() {
-        // Bound and not listening: the port is reserved, and refuses connections.
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let address = socket.local_addr().unwrap().to_string();
-        let channel = TcpConnector::default().channel(&address).unwrap();
-        let mut client = CoordinatorClient::new(channel);
-        let status = client
-            .get_outcome(GetOutcomeRequest::default())
-            .await
-            .unwrap_err();
-        let described = describe(&status);
-        assert!(described.contains("Connection refused"), "{described}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Cluster identities in the metadata of calls.
 //!
-//! If all nodes lose their data, they bootstrap a new cluster with the old name and an empty table; only its identity differs.
-//! Each header is optional: without it only the cluster's name is checked.
+//! If all nodes lose their data, they bootstrap a new cluster with the old name and an empty table; only its
+//! identity differs. Each header is optional: without it only the cluster's name is checked.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -13,8 +13,8 @@ use unanimo_core::{ClusterId, ParticipantId};
 
 use crate::{ErrorReason, refusal};
 
-/// Header in which a coordinator sends its cluster's identity to a participant or another node, and an initiator sends the identity that it
-/// expects.
+/// Header in which a coordinator sends its cluster's identity to a participant or another node, and an
+/// initiator sends the identity that it expects.
 const CLUSTER: &str = "unanimo-cluster-identity";
 /// Header in which a participant sends the identity of the cluster in which it prepared its branches.
 const MEMBER_OF: &str = "unanimo-member-of";
@@ -89,7 +89,8 @@ impl Interceptor for IdentityHeader {
     }
 }
 
-/// Adds the identity of the caller's cluster to one call between its nodes, or between the processes of a participant.
+/// Adds the identity of the caller's cluster to one call between its nodes, or between the processes of a
+/// participant.
 pub fn add_cluster_identity(metadata: &mut MetadataMap, identity: ClusterIdentity) {
     // Hexadecimal digits are a valid header value.
     if let Ok(value) = identity.to_string().parse() {
@@ -160,7 +161,8 @@ pub fn check_identity(settings: Option<Settings>, metadata: &MetadataMap) -> Res
     Ok(())
 }
 
-/// Refuses a request with an idempotency key from a client that has pinned another cluster. `pinned` is empty if it has pinned none.
+/// Refuses a request with an idempotency key from a client that has pinned another cluster. `pinned` is empty
+/// if it has pinned none.
 ///
 /// # Errors
 ///
@@ -188,7 +190,8 @@ pub fn check_pinned(settings: Option<Settings>, pinned: &str) -> Result<(), Stat
 ///
 /// # Errors
 ///
-/// `WRONG_CLUSTER`. The message names the participant and its cluster, because the call may be meant for another service.
+/// `WRONG_CLUSTER`. The message names the participant and its cluster, because the call may be meant for
+/// another service.
 pub fn check_coordinator(
     participant: &ParticipantId,
     cluster: &ClusterId,

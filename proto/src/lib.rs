@@ -1,26 +1,20 @@
-//! The messages of Unanimo: the code generated from the `.proto` files, and the only conversions between messages on the wire or on
-//! disk and the types of [`unanimo_core`].
+//! The messages of Unanimo: the code generated from the `.proto` files, and the only conversions between
+//! messages on the wire or on disk and the types of [`unanimo_core`].
 //!
-//! The comments in `proto/unanimo/v1/unanimo.proto` are the reference of the public interface. Everything from the network or the
-//! disk is parsed here, once. Protobuf leaves every field optional; the types of this crate do not. [`transport`] has the settings of
-//! every connection, [`exchange`] batches calls on a stream, and [`certificate`] reads roles from certificates.
+//! The comments in `proto/unanimo/v1/unanimo.proto` are the reference of the public interface. Everything
+//! from the network or the disk is parsed here, once. Protobuf leaves every field optional; the types of this
+//! crate do not.
 
-pub mod certificate;
-pub mod exchange;
 pub mod identity;
 #[doc(hidden)]
 pub mod misdirection;
-pub mod revocations;
 pub mod storage;
-pub mod transport;
 
 mod codec;
 mod context;
 mod convert;
 mod error;
 mod participant_version;
-#[cfg(feature = "reflection")]
-mod reflection;
 mod settlement;
 
 pub use context::{
@@ -30,12 +24,13 @@ pub use context::{
 #[allow(deprecated, reason = "exports the alias")]
 pub use convert::Registering;
 pub use convert::{
-    AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration, Outcome,
-    ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, RegistrationReceipt, SingleAddressRegistration, audit_entry_to_wire, check_cluster,
-    decode_members, encode_members, encode_names, known_members, malformed_answer, members_from_wire,
-    members_to_wire, operation_branches, receipts_from_wire, receipts_to_wire, transaction_from_wire,
-    whole_milliseconds,
+    AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration,
+    NumberedMessage, Outcome, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
+    PrepareMessage, PrepareVote, RegisterMessage, RegistrationReceipt, SingleAddressRegistration,
+    answers_from_wire, answers_to_wire, audit_entry_to_wire, calls_from_wire, calls_to_wire, check_cluster,
+    decode_members, encode_members, encode_names, error_from_wire, error_to_wire, known_members,
+    malformed_answer, members_from_wire, members_to_wire, operation_branches, receipts_from_wire,
+    receipts_to_wire, trace_from_wire, trace_to_wire, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
     ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,
@@ -43,8 +38,6 @@ pub use error::{
 };
 pub use participant_version::{add_version, forward_version, version_in};
 
-#[cfg(feature = "reflection")]
-pub use reflection::with_reflection;
 pub use settlement::{is_settled_by_operator, settled_by_operator};
 
 /// The public messages and services, package `unanimo.v1`.

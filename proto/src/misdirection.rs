@@ -7,11 +7,12 @@ use tonic::{Code, Status};
 
 use crate::{ErrorReason, reason_of};
 
-/// The minimum age at which a misdirected connection is replaced. Limits the rate of reconnects while an address stays wrong.
+/// The minimum age at which a misdirected connection is replaced. Limits the rate of reconnects while an
+/// address stays wrong.
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the call reached the wrong process, which may be any gRPC server. A host name is resolved only for a new connection, so the
-/// existing one stays misdirected even after a stale DNS record is corrected.
+/// Whether the call reached the wrong process, which may be any gRPC server. A host name is resolved only for
+/// a new connection, so the existing one stays misdirected even after a stale DNS record is corrected.
 pub fn is_misdirected(error: &Status) -> bool {
     error.code() == Code::Unimplemented
         || matches!(

@@ -1,5 +1,5 @@
-//! Conversions between records on disk and core types. An unreadable record is corrupt or written by a later version; its reader
-//! must stop (R10).
+//! Conversions between records on disk and core types. An unreadable record is corrupt or written by a later
+//! version; its reader must stop (R10).
 
 mod audit;
 mod bookmark;

@@ -34,7 +34,8 @@ impl Shop {
             listen: &address,
             data: &folder.join("coordinator"),
             peers: vec![(1, address.clone())],
-            // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a server with a stalled disk.
+            // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a
+            // server with a stalled disk.
             settings: "limits = { voting_timeout_ms = 600000, longest_voting_timeout_ms = 600000 }"
                 .parse()
                 .unwrap(),
@@ -96,7 +97,8 @@ impl Process {
         process
     }
 
-    /// Starts a process without waiting for the cluster. `manager` runs in that process, which so owns its connections.
+    /// Starts a process without waiting for the cluster. `manager` runs in that process, which so owns its
+    /// connections.
     pub(crate) async fn spawn<M: ResourceManager>(
         options: ParticipantOptions,
         manager: impl Future<Output = M> + Send + 'static,

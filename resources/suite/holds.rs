@@ -1,5 +1,5 @@
-//! Holds: reservations that customers make before they order. A hold lasts until it expires, or until the decision of the transaction that
-//! takes it over.
+//! Holds: reservations that customers make before they order. A hold lasts until it expires, or until the
+//! decision of the transaction that takes it over.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! The tests that every database and driver has to pass: PostgreSQL with `tokio-postgres` and both versions of sqlx, MariaDB and MySQL.
+//! The tests that every database and driver has to pass: PostgreSQL with `tokio-postgres` and both versions
+//! of sqlx, MariaDB and MySQL.
 //!
-//! Each adapter's test program includes this module. Its `support` starts the server, and its `dialect` has the SQL that differs.
+//! Each adapter's test program includes this module. Its `support` starts the server, and its `dialect` has
+//! the SQL that differs.
 
 pub(crate) mod cluster;
 mod hold_processes;

@@ -15,7 +15,8 @@ async fn a_reservation_is_confirmed_or_cancelled_once() {
     assert_eq!(world.lamps().await, (18, 0));
     let second = world.reserving().await;
     assert_eq!(second.prepared().await.unwrap(), [transaction(1), transaction(2)]);
-    // The first run commits last. It still has the operations in memory, and does not know that later runs have ended the reservations.
+    // The first run commits last. It still has the operations in memory, and does not know that later runs
+    // have ended the reservations.
     for manager in [&second, &second, &world.reserving().await, &first] {
         commit(manager, 1, redo.clone()).await;
         manager.abort(transaction(2), None).await.unwrap();

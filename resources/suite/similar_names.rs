@@ -1,4 +1,5 @@
-//! Participants in one database whose names are prefixes of each other, or differ in a digit, own nothing of each other.
+//! Participants in one database whose names are prefixes of each other, or differ in a digit, own nothing of
+//! each other.
 
 use unanimo_core::Vote;
 use unanimo_participant::{Preparation, ResourceManager as _};

@@ -1,4 +1,5 @@
-//! An in-memory coordinator that confirms every registration and has no decisions: the kit sends decisions itself.
+//! An in-memory coordinator that confirms every registration and has no decisions: the kit sends decisions
+//! itself.
 
 use std::future::ready;
 use std::io;
@@ -7,10 +8,10 @@ use std::sync::Arc;
 use hyper_util::rt::TokioIo;
 use tonic::transport::{Channel, Endpoint, Server, Uri};
 use tonic::{Request, Response, Status, Streaming};
-use unanimo_proto::exchange::{Answers, Initiators};
-use unanimo_proto::transport::{BadAddress, Connector};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
 use unanimo_proto::{InquiryAnswer, transaction_from_wire, v1};
+use unanimo_transport::exchange::{Answers, Initiators};
+use unanimo_transport::{BadAddress, Connector};
 
 /// The name of the cluster.
 pub(crate) const CLUSTER: &str = "test";

@@ -9,14 +9,15 @@ use crate::schedule::Schedule;
 /// A way to cut the power at a write.
 type PowerCut<S> = fn(&mut Run<S>, u64);
 
-/// Tests a service. Blocks for some seconds, or much longer if calls time out. Must not be called from async code.
+/// Tests a service. Blocks for some seconds, or much longer if calls time out. Must not be called from async
+/// code.
 ///
 /// `fresh` creates the service with fresh data, deterministically; it is called once for each run.
 ///
 /// # Panics
 ///
-/// If the service cannot commit its `operation` even without a fault, because the rules compare their results with the effects of that
-/// commit.
+/// If the service cannot commit its `operation` even without a fault, because the rules compare their results
+/// with the effects of that commit.
 pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
     let expected = match measure_effects(&fresh) {
         Ok(expected) => expected,

@@ -1,10 +1,11 @@
 //! A test kit for services in Unanimo transactions: checks an implementation of [`ResourceManager`].
 //!
-//! The author of a service implements [`Service`]: how to reopen the data after a crash, how to describe its effects, and a few
-//! operations. [`test()`] runs the real participant library around it, duplicates, delays and reorders messages, and cuts the
-//! power before and after the calls `prepare`, `vote`, `commit`, `abort`, `restore` and `prepared`, and at every write. It also
-//! commits while many operations run, which detects connection pools that deadlock. The result is a [`Matrix`] of rules and schedules. The
-//! readme lists the rules, and shows the results of a faulty implementation.
+//! The author of a service implements [`Service`]: how to reopen the data after a crash, how to describe its
+//! effects, and a few operations. [`test()`] runs the real participant library around it, duplicates, delays
+//! and reorders messages, and cuts the power before and after the calls `prepare`, `vote`, `commit`, `abort`,
+//! `restore` and `prepared`, and at every write. It also commits while many operations run, which detects
+//! connection pools that deadlock. The result is a [`Matrix`] of rules and schedules. The readme lists the
+//! rules, and shows the results of a faulty implementation.
 //!
 //! ```
 //! use std::collections::BTreeSet;
@@ -60,11 +61,13 @@
 //! unanimo_testkit::test(Seat::default).assert_all_passed();
 //! ```
 //!
-//! Every run has a simulated disk for the participant's journal. Each start has its own runtime, which a crash drops with all
-//! its tasks. If a service keeps its data in the table of [`Storage`], the kit also cuts the power at the service's own writes. With other
-//! storage, the kit can crash the service around its calls, but not at its writes.
+//! Every run has a simulated disk for the participant's journal. Each start has its own runtime, which a
+//! crash drops with all its tasks. If a service keeps its data in the table of [`Storage`], the kit also cuts
+//! the power at the service's own writes. With other storage, the kit can crash the service around its calls,
+//! but not at its writes.
 //!
-//! Left out: interactive transactions (`extend`), isolation between committed transactions and readers, and timing.
+//! Left out: interactive transactions (`extend`), isolation between committed transactions and readers, and
+//! timing.
 //!
 //! [`ResourceManager`]: unanimo_participant::ResourceManager
 

@@ -42,14 +42,15 @@ impl Matrix {
         self.rows.iter().filter(broken).map(|row| row.rule).collect()
     }
 
-    /// The rules without a result under any schedule: the service has no such operation, or no run reached the situation under test.
+    /// The rules without a result under any schedule: the service has no such operation, or no run reached
+    /// the situation under test.
     pub fn not_judged(&self) -> Vec<&'static str> {
         let rows = self.rows.iter().filter(|row| !row.is_judged());
         rows.map(|row| row.rule).collect()
     }
 
-    /// Asserts that no rule is violated, and that at least one schedule has exercised each rule. Rules for which the service has no
-    /// operation are ignored.
+    /// Asserts that no rule is violated, and that at least one schedule has exercised each rule. Rules for
+    /// which the service has no operation are ignored.
     ///
     /// # Panics
     ///
@@ -60,7 +61,8 @@ impl Matrix {
         assert!(!self.rows.iter().any(missed), "rules were not judged\n{self}");
     }
 
-    /// The matrix as JSON: `{"schedules": […], "rules": [{"rule": …, "cells": ["passed", "failed: …", "not reached", null]}]}`.
+    /// The matrix as JSON: `{"schedules": […], "rules": [{"rule": …, "cells": ["passed", "failed: …", "not
+    /// reached", null]}]}`.
     pub fn to_json(&self) -> Value {
         let cell = |cell: &Cell| match cell {
             Cell::Passed => json!("passed"),

@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use unanimo_participant::{Preparation, ResourceError};
 
-/// The calls count as blocked if none of them has been woken for this long, plus the duration of an uncontended call.
+/// The calls count as blocked if none of them has been woken for this long, plus the duration of an
+/// uncontended call.
 const BLOCKED_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -84,10 +85,12 @@ impl PrepareCalls {
         self.started.subscribe()
     }
 
-    /// Runs `commit`. Once all calls are blocked, suspends them until the commit ends, because their lock timeout would otherwise resolve
-    /// a deadlock with the commit. Calls that make progress are not suspended: they may briefly hold a mutex that the commit needs.
+    /// Runs `commit`. Once all calls are blocked, suspends them until the commit ends, because their lock
+    /// timeout would otherwise resolve a deadlock with the commit. Calls that make progress are not
+    /// suspended: they may briefly hold a mutex that the commit needs.
     ///
-    /// The calls also resume if the commit wakes one of them, because it may have handed over a fair mutex that it needs again.
+    /// The calls also resume if the commit wakes one of them, because it may have handed over a fair mutex
+    /// that it needs again.
     pub(crate) async fn suspend_blocked_during<T>(&self, commit: impl Future<Output = T>) -> T {
         let (mut commit, mut activity) = (pin!(commit), self.activity.subscribe());
         let silence = BLOCKED_AFTER + self.uncontended.get().copied().unwrap_or_default();

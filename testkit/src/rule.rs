@@ -72,8 +72,8 @@ impl Rule {
         }
     }
 
-    /// Number of consecutive failures that count as a violation. A busy machine may miss a rule's time limit several
-    /// times.
+    /// Number of consecutive failures that count as a violation. A busy machine may miss a rule's time limit
+    /// several times.
     pub(crate) const fn trials(self) -> u32 {
         match self {
             Self::CommitUnderContention => 5,
@@ -190,8 +190,8 @@ fn commit_durable<S: Service>(run: &mut Run<S>, expected: &ExpectedEffects) -> R
     run.stop_crashes_after_answers();
     run.commit(1)?;
     let acknowledged = run.effects()?;
-    // Detects a commit that the service has lost in a crash after the participant recorded it; the participant does not retry a recorded
-    // commit.
+    // Detects a commit that the service has lost in a crash after the participant recorded it; the
+    // participant does not retry a recorded commit.
     if acknowledged == expected.before && !run.has_committed() {
         check_effects(run, &expected.after, "a crash that followed the commit")?;
     }

@@ -89,13 +89,14 @@ impl<S: Service> Run<S> {
         self.world.disk.power_off_at_operation(write);
     }
 
-    /// Schedules a power cut at this write of the service's table. Writes after the last checkpoint may be lost.
+    /// Schedules a power cut at this write of the service's table. Writes after the last checkpoint may be
+    /// lost.
     pub(crate) fn power_off_at_table_write(&mut self, write: u64) {
         self.world.storage.power_off_at(write);
     }
 
-    /// As [`power_off_at_table_write`](Self::power_off_at_table_write), but the table has written back all earlier changes, so
-    /// none is lost.
+    /// As [`power_off_at_table_write`](Self::power_off_at_table_write), but the table has written back all
+    /// earlier changes, so none is lost.
     pub(crate) fn power_off_at_table_write_keeping_all(&mut self, write: u64) {
         self.world.storage.write_out_at_power_off();
         self.world.storage.power_off_at(write);
@@ -106,7 +107,8 @@ impl<S: Service> Run<S> {
         (self.world.disk.operations(), self.world.storage.writes())
     }
 
-    /// Whether the situation under test occurred and the schedule, unless it is the baseline, has injected at least one fault.
+    /// Whether the situation under test occurred and the schedule, unless it is the baseline, has injected at
+    /// least one fault.
     pub(crate) fn was_reached(&self) -> bool {
         !self.is_situation_unreached && (self.schedule == Schedule::Baseline || self.interventions > 0)
     }
@@ -148,8 +150,8 @@ impl<S: Service> Run<S> {
         self.world.storage.crash(self.seed);
     }
 
-    /// Restarts after a failure of the resource manager. Returns an error unless a power cut explains the failure, because in production
-    /// such a failure ends the service's process.
+    /// Restarts after a failure of the resource manager. Returns an error unless a power cut explains the
+    /// failure, because in production such a failure ends the service's process.
     fn crash_after_failure(&mut self, error: &str) -> Result<(), String> {
         if !self.world.storage.is_off() {
             return Err(format!(
@@ -172,7 +174,8 @@ impl<S: Service> Run<S> {
                 }
                 CallResult::Crashed => self.crash(),
                 CallResult::Stopped(error) => self.crash_after_failure(&error)?,
-                // A start may fail because the power was cut during it, so the error counts as permanent only after five attempts.
+                // A start may fail because the power was cut during it, so the error counts as permanent only
+                // after five attempts.
                 CallResult::Refused(why) if attempts >= 5 => return Err(why),
                 CallResult::Refused(_) => self.crash(),
             }
@@ -182,8 +185,8 @@ impl<S: Service> Run<S> {
             .ok_or_else(|| "the service is not running".to_owned())
     }
 
-    /// A crash may have lost the record of an acknowledged abort. Then the participant restores the branch and inquires. This
-    /// function answers the inquiries with the abort.
+    /// A crash may have lost the record of an acknowledged abort. Then the participant restores the branch
+    /// and inquires. This function answers the inquiries with the abort.
     fn answer_inquiries(&mut self) -> Result<(), String> {
         for number in self.released.clone() {
             let Some(running) = &mut self.running else { break };
@@ -259,14 +262,14 @@ impl<S: Service> Run<S> {
         Ok(answer)
     }
 
-    /// Whether a Yes vote has to arm the crash trigger: the schedule waits for the first prepared branch, and then cuts the power at the
-    /// next start.
+    /// Whether a Yes vote has to arm the crash trigger: the schedule waits for the first prepared branch, and
+    /// then cuts the power at the next start.
     fn waits_for_this_promise(&self) -> bool {
         self.schedule.waits_for_a_promise() && !self.trigger_armed && self.interventions == 0
     }
 
-    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The Abort is retried until it is
-    /// acknowledged, regardless of the result of the Prepare.
+    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The Abort is
+    /// retried until it is acknowledged, regardless of the result of the Prepare.
     pub(crate) fn abort_during_call(
         &mut self,
         number: u8,
@@ -385,7 +388,8 @@ impl<S: Service> Run<S> {
         aborted.map_err(|error| format!("an abort of an unknown transaction fails: {error}"))
     }
 
-    /// Sends the schedule's late duplicates, if any, which must not change the data. Then checks for protocol violations.
+    /// Sends the schedule's late duplicates, if any, which must not change the data. Then checks for protocol
+    /// violations.
     pub(crate) fn finish(&mut self) -> Result<(), String> {
         if self.schedule == Schedule::LateDuplicates {
             let before = self.effects()?;

@@ -16,10 +16,10 @@ use unanimo_core::{
 use unanimo_participant::{
     Bytes, DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, ResourceManager, StopReason,
 };
-use unanimo_proto::transport::SystemClock;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage, v1};
+use unanimo_transport::SystemClock;
 
 use crate::Service;
 use crate::coordinator::{CLUSTER, InMemoryConnector};
@@ -32,13 +32,14 @@ const NAME: &str = "service";
 /// Timeout of a start or a call. It outlasts a disk that stalls for ten seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long a commit may take while operations wait for resources that its transaction holds. A busy machine may exceed it: see
-/// `Rule::trials`.
+/// How long a commit may take while operations wait for resources that its transaction holds. A busy machine
+/// may exceed it: see `Rule::trials`.
 const CONTENDED_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The n-th transaction of a run.
 pub(crate) fn transaction(number: u8) -> TransactionId {
-    // The timestamp is earlier than any real clock's time, and the random part has the distribution of real ids.
+    // The timestamp is earlier than any real clock's time, and the random part has the distribution of real
+    // ids.
     let at = Timestamp::from_unix_ms(1_700_000_000_000 + u64::from(number));
     TransactionId::new(at, u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
@@ -153,9 +154,9 @@ impl<M: ResourceManager> RunningService<M> {
         self.runtime.block_on(answered)
     }
 
-    /// Sends a Prepare, and its Abort once the resource manager has reached the gate. The gate opens after the reply to the Prepare. After
-    /// the Abort, the participant sends that reply without waiting for the resource manager; it replies to the Abort only after the blocked
-    /// call has returned.
+    /// Sends a Prepare, and its Abort once the resource manager has reached the gate. The gate opens after
+    /// the reply to the Prepare. After the Abort, the participant sends that reply without waiting for the
+    /// resource manager; it replies to the Abort only after the blocked call has returned.
     pub(crate) fn send_overtaking(
         &mut self,
         prepare: &Message,
@@ -194,8 +195,9 @@ impl<M: ResourceManager> RunningService<M> {
         self.runtime.block_on(until_crashed(crashed, participant, both))
     }
 
-    /// Sends a Commit while other transactions run; each of them gets a Prepare, and an Abort after its vote. Returns whether the Commit
-    /// was acknowledged in time. If it was not, first cancels the other transactions' `prepare` calls and waits for the acknowledgement.
+    /// Sends a Commit while other transactions run; each of them gets a Prepare, and an Abort after its vote.
+    /// Returns whether the Commit was acknowledged in time. If it was not, first cancels the other
+    /// transactions' `prepare` calls and waits for the acknowledgement.
     pub(crate) fn commit_contended(
         &mut self,
         commit: &Message,
@@ -214,7 +216,8 @@ impl<M: ResourceManager> RunningService<M> {
                     call_participant(client, &abort).await
                 });
             }
-            // The wait needs a timeout, because calls that the participant refuses never reach the resource manager.
+            // The wait needs a timeout, because calls that the participant refuses never reach the resource
+            // manager.
             let _ = timeout(
                 CONTENDED_COMMIT_TIMEOUT,
                 prepares.wait_for(|prepares| *prepares >= expected),
@@ -290,8 +293,8 @@ fn options() -> Result<ParticipantOptions, String> {
     options.retry_pause_max = Duration::from_millis(5);
     // No linger, because no other commit would share the sync.
     options.sync_after = Duration::ZERO;
-    // The power is cut between writes, which tasks of this single-threaded runtime perform. A call of the resource manager in its own task
-    // queues with those tasks; an inline call would run ahead of them.
+    // The power is cut between writes, which tasks of this single-threaded runtime perform. A call of the
+    // resource manager in its own task queues with those tasks; an inline call would run ahead of them.
     options.calls_at_once = false;
     Ok(options)
 }

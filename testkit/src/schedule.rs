@@ -70,8 +70,8 @@ impl Schedule {
         matches!(self, Self::Baseline | Self::Duplicates | Self::LateDuplicates)
     }
 
-    /// Whether the power is cut after every reply. This includes the schedules that target calls during recovery, because only a crash
-    /// leads to a recovery.
+    /// Whether the power is cut after every reply. This includes the schedules that target calls during
+    /// recovery, because only a crash leads to a recovery.
     pub(crate) const fn cuts_after_answers(self) -> bool {
         matches!(self, Self::AfterAnswers) || self.is_at_a_start()
     }

@@ -12,22 +12,22 @@ pub type OpenError = Box<dyn Error + Send + Sync>;
 
 /// A service under test. The kit creates one with fresh data for every run, and reopens it after each crash.
 ///
-/// Keep durable state in the `Service` value itself or in the [`Storage`]. Keep volatile state in the [`Manager`](Self::Manager),
-/// which a crash drops.
+/// Keep durable state in the `Service` value itself or in the [`Storage`]. Keep volatile state in the
+/// [`Manager`](Self::Manager), which a crash drops.
 pub trait Service: Send + Sync + 'static {
     /// The resource manager under test, which a crash drops.
     type Manager: ResourceManager;
 
-    /// Opens the data, at the first start and after a crash. The kit's participant has a data folder, so a database adapter needs options
-    /// from `ParticipantOptions::new`.
+    /// Opens the data, at the first start and after a crash. The kit's participant has a data folder, so a
+    /// database adapter needs options from `ParticipantOptions::new`.
     ///
     /// # Errors
     ///
     /// The data cannot be opened. The kit retries the start, because a power cut may have caused the error.
     fn open(&self, storage: &Storage) -> impl Future<Output = Result<Self::Manager, OpenError>> + Send;
 
-    /// The durable effects on the data as text: balances, stock, bookings. The text must omit holds, and equal effects must give the same
-    /// text.
+    /// The durable effects on the data as text: balances, stock, bookings. The text must omit holds, and
+    /// equal effects must give the same text.
     fn effects(&self, manager: &Self::Manager) -> impl Future<Output = String> + Send;
 
     /// The operations for the tests.

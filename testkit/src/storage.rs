@@ -9,7 +9,8 @@ use unanimo_table::{
     Batch, CheckpointStep, CheckpointWriter, Checkpointer, Entry, MemoryTable, Table, TableError,
 };
 
-/// Optional storage for a service. It lets the kit cut the power at each of the service's writes. A clone is another handle.
+/// Optional storage for a service. It lets the kit cut the power at each of the service's writes. A clone is
+/// another handle.
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
     table: MemoryTable,
@@ -38,8 +39,8 @@ impl Storage {
         Arc::new(self.clone())
     }
 
-    /// The table's checkpointer, for services that wait for durability before they acknowledge. Its writer runs as a task until the next
-    /// crash. Call this method in [`Service::open`](crate::Service::open).
+    /// The table's checkpointer, for services that wait for durability before they acknowledge. Its writer
+    /// runs as a task until the next crash. Call this method in [`Service::open`](crate::Service::open).
     pub fn checkpointer(&self) -> Checkpointer {
         let (checkpointer, writer) = Checkpointer::new(self.table());
         tokio::spawn(write_checkpoints(writer));
@@ -56,8 +57,8 @@ impl Storage {
         self.power(|power| power.off_at = Some(write));
     }
 
-    /// Makes all changes before the power cut durable, as if the table had written them back in the background. So the
-    /// tests include a crash between any two dependent writes.
+    /// Makes all changes before the power cut durable, as if the table had written them back in the
+    /// background. So the tests include a crash between any two dependent writes.
     pub(crate) fn write_out_at_power_off(&self) {
         self.power(|power| power.flushes_at_power_off = true);
     }

@@ -1,4 +1,5 @@
-//! Tests a stock-keeping service in correct and faulty variants. The matrix shows which rule each fault violates.
+//! Tests a stock-keeping service in correct and faulty variants. The matrix shows which rule each fault
+//! violates.
 
 #![allow(clippy::unwrap_used)]
 
@@ -38,8 +39,8 @@ enum StockFault {
     OneConnection,
     /// Like `OneConnection`, but with so many connections that a single lock timeout unblocks the commit.
     SharedPool,
-    /// No fault. Operations wait like those of `SharedPool`, but commits use none of their connections. A commit is slow enough for the kit
-    /// to suspend the operations.
+    /// No fault. Operations wait like those of `SharedPool`, but commits use none of their connections. A
+    /// commit is slow enough for the kit to suspend the operations.
     NoFaultSeparatePools,
     /// No fault. Commits share the pool with operations that are slow, but wait for no lock.
     NoFaultSlowOperations,
@@ -71,7 +72,8 @@ struct Shop {
 const IN_STOCK: u8 = 10;
 
 impl StockFault {
-    /// The size of the connection pool, and how long a waiting operation keeps its connection. None without a pool.
+    /// The size of the connection pool, and how long a waiting operation keeps its connection. None without a
+    /// pool.
     fn pool(self) -> Option<(usize, Duration)> {
         match self {
             Self::OneConnection => Some((1, Duration::from_millis(50))),
@@ -166,7 +168,8 @@ impl ResourceManager for Shop {
         }
         held.insert(transaction, wanted.min(free));
         let redo = match self.fault {
-            // With an empty redo, `restore` holds the whole stock, so only the commit reveals that the redo is missing.
+            // With an empty redo, `restore` holds the whole stock, so only the commit reveals that the redo
+            // is missing.
             StockFault::VotesTooEarly => Bytes::new(),
             _ => operation,
         };
@@ -398,7 +401,8 @@ fn a_commit_kept_only_in_memory_is_detected() {
     );
 }
 
-/// A read would make this variant's commit durable. The kit detects the fault by crashing after the acknowledgement, before any read.
+/// A read would make this variant's commit durable. The kit detects the fault by crashing after the
+/// acknowledgement, before any read.
 #[test]
 fn a_commit_without_a_sync_is_detected() {
     assert_matrix(

@@ -1,18 +1,21 @@
 //! Brings a node that starts without data into a cluster, and refuses one that has lost its data (R11).
 //!
-//! **Forming.** The node polls all peers in its configuration. Once all have replied that they belong to no cluster either, it writes the
-//! `Waiting` marker and waits. When all nodes wait, the one with the lowest id forms the cluster and contacts the others through Raft.
+//! **Forming.** The node polls all peers in its configuration. Once all have replied that they belong to no
+//! cluster either, it writes the `Waiting` marker and waits. When all nodes wait, the one with the lowest id
+//! forms the cluster and contacts the others through Raft.
 //!
-//! **Joining.** The node waits for the leader to confirm that its id was never used. A follower cannot confirm that, because it may not
-//! have applied the addition or removal of this id yet.
+//! **Joining.** The node waits for the leader to confirm that its id was never used. A follower cannot
+//! confirm that, because it may not have applied the addition or removal of this id yet.
 //!
-//! **Lost data.** A node whose disk was wiped looks new, but its peers know it. It may have voted and acknowledged entries, so it refuses
-//! to start. A node that was stopped, but not wiped, during cluster formation still has its `Waiting` marker. A node writes the `Formed`
-//! marker before its first reply to a member, so a node with `Formed` and no log has lost its data. A node with only `Waiting` also refuses
-//! to start if a peer reports that the node has acknowledged log entries.
+//! **Lost data.** A node whose disk was wiped looks new, but its peers know it. It may have voted and
+//! acknowledged entries, so it refuses to start. A node that was stopped, but not wiped, during cluster
+//! formation still has its `Waiting` marker. A node writes the `Formed` marker before its first reply to a
+//! member, so a node with `Formed` and no log has lost its data. A node with only `Waiting` also refuses to
+//! start if a peer reports that the node has acknowledged log entries.
 //!
-//! **Wrong configuration.** Nodes may be configured for different clusters, or two nodes with the same id. A node whose configuration
-//! contradicts most of its peers exits; the others wait until the configuration is corrected.
+//! **Wrong configuration.** Nodes may be configured for different clusters, or two nodes with the same id. A
+//! node whose configuration contradicts most of its peers exits; the others wait until the configuration is
+//! corrected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +25,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use unanimo_journal::Disk;
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
 
 use super::markers::{Marker, Markers};
 use super::peer::Answer;
@@ -67,8 +70,8 @@ struct MemberReply {
 }
 
 impl Bootstrap {
-    /// `admitted` is set once this node may take part in the cluster: either it already was a member, or its peers have confirmed that it
-    /// is new.
+    /// `admitted` is set once this node may take part in the cluster: either it already was a member, or its
+    /// peers have confirmed that it is new.
     pub(crate) fn new(
         local: LocalNode,
         config: &Config,
@@ -88,8 +91,8 @@ impl Bootstrap {
         }
     }
 
-    /// Forms or joins the cluster, without a timeout, then watches for evidence that this node runs from a stale copy of a member's data
-    /// folder. Returns only when the node has to exit, with the reason.
+    /// Forms or joins the cluster, without a timeout, then watches for evidence that this node runs from a
+    /// stale copy of a member's data folder. Returns only when the node has to exit, with the reason.
     pub(crate) async fn run(self) -> BootstrapError {
         match self.enter_cluster().await {
             Ok(()) => BootstrapError::Copy {
@@ -118,8 +121,8 @@ impl Bootstrap {
         let mut log_at = Instant::now();
         loop {
             let replies: Vec<PeerReply> = join_all(peers.iter().map(|peer| self.poll(peer))).await;
-            // Checks after the replies have arrived, because this node may have received a log meanwhile. A peer that knows its id is then
-            // no evidence of lost data.
+            // Checks after the replies have arrived, because this node may have received a log meanwhile. A
+            // peer that knows its id is then no evidence of lost data.
             if self.replica.is_formed() {
                 return Ok(());
             }
@@ -173,7 +176,8 @@ impl Bootstrap {
         formed.map_err(|error| BootstrapError::Raft(error.to_string()))
     }
 
-    /// Adds the leader to the polled peers of a joining node: the leader may have joined after this node's configuration was written.
+    /// Adds the leader to the polled peers of a joining node: the leader may have joined after this node's
+    /// configuration was written.
     fn add_leader(&self, replies: &[PeerReply], peers: &mut Vec<PeerNode>) -> Result<(), BootstrapError> {
         if !self.join {
             return Ok(());
@@ -219,8 +223,8 @@ impl Bootstrap {
         })
     }
 
-    /// Refuses a configuration that puts this node at another node's address, or that contradicts most peers. If only a minority disagrees,
-    /// the minority may be misconfigured instead.
+    /// Refuses a configuration that puts this node at another node's address, or that contradicts most peers.
+    /// If only a minority disagrees, the minority may be misconfigured instead.
     fn check_configuration(&self, replies: &[PeerReply]) -> Result<(), BootstrapError> {
         let node = self.local.id;
         let mut problems = Vec::new();
@@ -252,9 +256,9 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Refuses to start if a peer's report shows that this node has lost its log. Before the node has written its `Waiting` marker
-    /// (`is_new`), a peer that knows its id is evidence enough. After that, the peer must report that the node has acknowledged log entries
-    /// or was removed.
+    /// Refuses to start if a peer's report shows that this node has lost its log. Before the node has written
+    /// its `Waiting` marker (`is_new`), a peer that knows its id is evidence enough. After that, the peer
+    /// must report that the node has acknowledged log entries or was removed.
     fn check_no_data_lost(
         &self,
         replies: &[PeerReply],

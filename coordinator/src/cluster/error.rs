@@ -3,7 +3,7 @@
 use std::io;
 
 use thiserror::Error;
-use unanimo_proto::transport::BadAddress;
+use unanimo_transport::BadAddress;
 
 use super::PeerError;
 use crate::raft::NodeId;

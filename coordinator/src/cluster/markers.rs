@@ -52,7 +52,8 @@ impl Markers {
         let (folder, text) = (Arc::clone(&self.folder), self.text.clone());
         move || {
             let file = match folder.create(marker.file()) {
-                // Syncs the directory anyway, because the process that created the marker may have crashed before doing so.
+                // Syncs the directory anyway, because the process that created the marker may have crashed
+                // before doing so.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return folder.sync_directory(),
                 created => created?,
             };

@@ -1,7 +1,8 @@
 //! Cluster membership (R11).
 //!
-//! A node without data forms a cluster with its peers or joins one; a node that has lost its data is refused. When a member moves, the
-//! membership is updated with its new address. A process that runs from a copy of a member's data folder exits.
+//! A node without data forms a cluster with its peers or joins one; a node that has lost its data is refused.
+//! When a member moves, the membership is updated with its new address. A process that runs from a copy of a
+//! member's data folder exits.
 
 mod bootstrap;
 mod error;
@@ -28,8 +29,8 @@ pub(crate) use peer::PROCESS;
 pub use peer::PeerError;
 use peer::PeerNode;
 
-/// Marks an empty data folder as belonging to a cluster member. If the log is missing, the node then refuses to start instead of forming a
-/// new cluster.
+/// Marks an empty data folder as belonging to a cluster member. If the log is missing, the node then refuses
+/// to start instead of forming a new cluster.
 pub(crate) fn mark_formed(folder: Arc<dyn Disk>, config: &Config) -> io::Result<()> {
     Markers::new(folder, &LocalNode::new(config, 0)).write(Marker::Formed)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 use unanimo_core::table::Level;
-use unanimo_proto::transport::{BadAddress, Connector};
+use unanimo_transport::{BadAddress, Connector};
 
 use super::peer::Answer;
 use super::{LocalNode, PeerError, PeerNode};
@@ -19,7 +19,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new node may take to confirm with its peers that it is new.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A node that does not reply for this long counts as dead. A restart, a stalled disk or a lost packet causes a shorter silence.
+/// A node that does not reply for this long counts as dead. A restart, a stalled disk or a lost packet causes
+/// a shorter silence.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queries other nodes, and changes the membership on the leader. Cheap to clone.
@@ -105,8 +106,8 @@ pub(crate) enum AddError {
 }
 
 impl AddError {
-    /// True if the node runs from a copy of a member's data folder. The copy must exit, because it could take the member's place while the
-    /// member is down.
+    /// True if the node runs from a copy of a member's data folder. The copy must exit, because it could take
+    /// the member's place while the member is down.
     pub(crate) fn is_copy(&self) -> bool {
         matches!(self, Self::DuplicateNode { .. } | Self::Outdated { .. })
     }
@@ -126,16 +127,16 @@ impl ClusterNodes {
         }
     }
 
-    /// Adds a new node, or corrects the address of a member that has moved. Returns false if nothing had to change, because the node is
-    /// already a voter at this address.
+    /// Adds a new node, or corrects the address of a member that has moved. Returns false if nothing had to
+    /// change, because the node is already a voter at this address.
     pub(crate) async fn add(
         &self,
         node: NodeId,
         address: String,
         requester: Requester,
     ) -> Result<bool, AddError> {
-        // An interrupted membership change has to be finished first, because between its two steps (joint consensus) a new node already
-        // counts as a voter.
+        // An interrupted membership change has to be finished first, because between its two steps (joint
+        // consensus) a new node already counts as a voter.
         self.replica.finish_change().await?;
         let peer = PeerNode::new(node, address.as_str(), &*self.connector)?;
         let term = self.replica.status().term;
@@ -152,7 +153,8 @@ impl ClusterNodes {
             MemberState::RemovedLearner => self.until_started(&peer).await?,
             MemberState::Learner => match self.until_started(&peer).await {
                 Ok(answer) => answer,
-                // An earlier call added this learner and may still be in progress, so the learner is removed only if it is dead.
+                // An earlier call added this learner and may still be in progress, so the learner is removed
+                // only if it is dead.
                 Err(gone) => match self.remove_dead_learner(&peer).await? {
                     true => return Err(gone),
                     false => return Err(MembershipError::CatchingUp { node }.into()),
@@ -228,8 +230,8 @@ impl ClusterNodes {
         })
     }
 
-    /// Waits until the node has confirmed with its peers that it is new. If the leader added it to the membership before that, the node
-    /// would find its id known and conclude that its disk was lost.
+    /// Waits until the node has confirmed with its peers that it is new. If the leader added it to the
+    /// membership before that, the node would find its id known and conclude that its disk was lost.
     async fn until_new(&self, peer: &PeerNode) -> Result<Answer, AddError> {
         let (node, address) = (peer.node, peer.address.clone());
         let deadline = Instant::now() + BOOTSTRAP_TIMEOUT;
@@ -258,7 +260,8 @@ impl ClusterNodes {
         }
     }
 
-    /// Checks that a member runs at its new address with all its data, and that no second process runs as this member at the old address.
+    /// Checks that a member runs at its new address with all its data, and that no second process runs as
+    /// this member at the old address.
     async fn check_moved(&self, peer: &PeerNode, listed: String) -> Result<Answer, AddError> {
         let (node, address) = (peer.node, peer.address.clone());
         let not_moved = |source| AddError::NotMoved {
@@ -275,7 +278,8 @@ impl ClusterNodes {
         if let Ok(former) = self.status_within(&former, SILENCE_TIMEOUT).await
             && (former.process.is_none() || former.process != answer.process)
         {
-            // A supervisor may have restarted the node without its folder. The moved node is no copy then, and must not exit.
+            // A supervisor may have restarted the node without its folder. The moved node is no copy then,
+            // and must not exit.
             if !former.status.formed {
                 return Err(AddError::OldAddressInUse { node, listed });
             }
@@ -286,12 +290,13 @@ impl ClusterNodes {
                 address,
             });
         }
-        // Reads the match index before asking for the node's last log index. In the opposite order, entries acknowledged in between would
-        // make the node look stale.
+        // Reads the match index before asking for the node's last log index. In the opposite order, entries
+        // acknowledged in between would make the node look stale.
         let confirmed = self.replica.match_index(node);
         let answer = self.status(peer).await.map_err(not_moved)?;
         if let Err(outdated) = check_log(peer, answer.status.last_log_index, confirmed) {
-            // Proves leadership first, because a newer leader may have truncated entries that the node acknowledged only to this leader.
+            // Proves leadership first, because a newer leader may have truncated entries that the node
+            // acknowledged only to this leader.
             self.replica.prove_leadership(term).await?;
             return Err(outdated);
         }
@@ -299,8 +304,8 @@ impl ClusterNodes {
     }
 }
 
-/// Refuses a node whose log lacks entries that it has acknowledged. It runs from a stale copy of its data, and may also have forgotten its
-/// Raft votes.
+/// Refuses a node whose log lacks entries that it has acknowledged. It runs from a stale copy of its data,
+/// and may also have forgotten its Raft votes.
 fn check_log(peer: &PeerNode, last: u64, confirmed: Option<u64>) -> Result<(), AddError> {
     match confirmed {
         Some(confirmed) if last < confirmed => Err(AddError::Outdated {
@@ -315,7 +320,7 @@ fn check_log(peer: &PeerNode, last: u64, confirmed: Option<u64>) -> Result<(), A
 
 #[cfg(test)]
 mod tests {
-    use unanimo_proto::transport::TcpConnector;
+    use unanimo_transport::TcpConnector;
 
     use super::*;
 

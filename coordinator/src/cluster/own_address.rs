@@ -1,12 +1,12 @@
 //! Reconciles this node's address in the membership with its configuration.
 //!
-//! A node that has moved is listed at its old address, even in its own log. It asks the leader to correct the address, and the leader
-//! checks that the node runs there. Until then, nodes reach each other at their configured addresses, so all nodes can move at the same
-//! time.
+//! A node that has moved is listed at its old address, even in its own log. It asks the leader to correct the
+//! address, and the leader checks that the node runs there. Until then, nodes reach each other at their
+//! configured addresses, so all nodes can move at the same time.
 //!
-//! A process that runs from a copy of a member's data folder must exit. If it asks the leader for a new address, the leader refuses. If the
-//! member has moved and the copy runs at the old address, no leader contacts the copy, so it polls the other nodes and finds that they list
-//! the member elsewhere.
+//! A process that runs from a copy of a member's data folder must exit. If it asks the leader for a new
+//! address, the leader refuses. If the member has moved and the copy runs at the old address, no leader
+//! contacts the copy, so it polls the other nodes and finds that they list the member elsewhere.
 
 use std::time::Duration;
 
@@ -68,7 +68,8 @@ impl OwnAddress {
         self.nodes.replica.stop_as_stale_copy(reason);
     }
 
-    /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a copy.
+    /// Asks the leader to correct the address whenever it is wrong. Returns with the reason if this node is a
+    /// copy.
     async fn keep_listed(&self) -> String {
         let address = &self.local().address;
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
@@ -89,13 +90,14 @@ impl OwnAddress {
                     tracing::warn!(listed = mismatch.listed, address, error = reason, retry_in = ?delay, "cannot update this node's address in the membership; retrying");
                 }
             }
-            // Backs off after a success, too, because the mismatch lasts until this node's log has the change.
+            // Backs off after a success, too, because the mismatch lasts until this node's log has the
+            // change.
             sleep(delay).await;
         }
     }
 
-    /// Waits until the other nodes show that this process runs from the old folder of a member that has moved. Returns the reason why this
-    /// process must exit.
+    /// Waits until the other nodes show that this process runs from the old folder of a member that has
+    /// moved. Returns the reason why this process must exit.
     async fn wait_for_original(&self) -> String {
         loop {
             sleep(POLL_INTERVAL).await;
@@ -114,8 +116,8 @@ impl OwnAddress {
         }
     }
 
-    /// Finds the original of this copy: another process with this node's id. That process and a majority of the voters must list this id at
-    /// the address where that process runs. Returns the address.
+    /// Finds the original of this copy: another process with this node's id. That process and a majority of
+    /// the voters must list this id at the address where that process runs. Returns the address.
     async fn find_original(&self) -> Option<String> {
         let replica = &self.nodes.replica;
         let others = replica.other_voters();
@@ -132,8 +134,8 @@ impl OwnAddress {
         let original = PeerNode::new(self.local().id, listed.as_str(), &*self.nodes.connector).ok()?;
         let answer = self.nodes.status(&original).await.ok()?;
         let agrees = self.listed_in(&answer.status).as_ref() == Some(listed);
-        // A copy lacks the entries that the member acknowledged after the copy was made, so the process with the shorter log is not the
-        // original.
+        // A copy lacks the entries that the member acknowledged after the copy was made, so the process with
+        // the shorter log is not the original.
         let is_ahead = Some(answer.status.last_log_index) >= replica.status().last_log;
         let is_original = agrees && is_ahead && answer.process != Some(self.local().process);
         (is_original && !replica.has_live_leader()).then(|| listed.clone())

@@ -6,13 +6,13 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use unanimo_core::{ClusterId, with_causes};
-use unanimo_proto::transport::{BadAddress, Connector};
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient};
+use unanimo_transport::{BadAddress, Connector};
 
 use crate::raft::NodeId;
 
-/// Metadata key in a status reply for the random number that identifies the replying process. A node uses it to tell whether it has reached
-/// itself or another process with the same node id.
+/// Metadata key in a status reply for the random number that identifies the replying process. A node uses it
+/// to tell whether it has reached itself or another process with the same node id.
 pub(crate) const PROCESS: &str = "unanimo-process";
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -58,7 +58,8 @@ pub enum PeerError {
         expected: NodeId,
         /// The node that replies.
         found: NodeId,
-        /// The random number that identifies the replying process; None if the node's version does not send it.
+        /// The random number that identifies the replying process; None if the node's version does not send
+        /// it.
         process: Option<u64>,
     },
 }
@@ -115,7 +116,7 @@ impl PeerNode {
 
 #[cfg(test)]
 mod tests {
-    use unanimo_proto::transport::TcpConnector;
+    use unanimo_transport::TcpConnector;
 
     use super::*;
 

@@ -1,4 +1,5 @@
-//! `unanimo config`: validates a node's configuration, checks it against this machine, and shows the effective settings.
+//! `unanimo config`: validates a node's configuration, checks it against this machine, and shows the
+//! effective settings.
 
 use std::fs;
 use std::io;
@@ -16,17 +17,20 @@ use crate::config::{
     ConfigError, Draft, TlsConfig, credentials_of_node, describe_settings, settings_without_file,
 };
 
-/// The commands about the configuration of a node. All read the same environment variables as `unanimo serve`.
+/// The commands about the configuration of a node. All read the same environment variables as `unanimo
+/// serve`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// List all problems that would prevent a node from starting on this machine, or from reaching its peers. The node may be running.
+    /// List all problems that would prevent a node from starting on this machine, or from reaching its peers.
+    /// The node may be running.
     Check {
         /// The node's configuration file.
         file: PathBuf,
     },
     /// Show the value, the unit and the source of each setting. No setting is a secret.
     Show {
-        /// The node's configuration file. If omitted, only the defaults and the environment variables are shown.
+        /// The node's configuration file. If omitted, only the defaults and the environment variables are
+        /// shown.
         file: Option<PathBuf>,
     },
 }
@@ -94,7 +98,8 @@ fn check_machine(draft: &mut Draft) {
     }
 }
 
-/// Why a node could not write to its data folder. A missing folder is not a problem, because the node creates it.
+/// Why a node could not write to its data folder. A missing folder is not a problem, because the node creates
+/// it.
 fn check_writable(folder: &Path) -> Option<String> {
     if let Some(link) = folder
         .ancestors()
@@ -131,7 +136,8 @@ fn check_writable(folder: &Path) -> Option<String> {
     ))
 }
 
-/// Why the node's certificate is unusable. None without TLS, or without a valid cluster, node and roles to compare it with.
+/// Why the node's certificate is unusable. None without TLS, or without a valid cluster, node and roles to
+/// compare it with.
 fn certificate_problem(draft: &Draft) -> Option<String> {
     let Some(TlsConfig::On { certificates, .. }) = &draft.tls else {
         return None;

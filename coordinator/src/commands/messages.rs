@@ -1,5 +1,5 @@
-//! `unanimo relay` and `unanimo messages`. The separate program `unanimo-messages` executes them, so that the coordinator can be built
-//! without database and broker drivers.
+//! `unanimo relay` and `unanimo messages`. The separate program `unanimo-messages` executes them, so that the
+//! coordinator can be built without database and broker drivers.
 
 use std::ffi::OsString;
 use std::io;
@@ -44,8 +44,8 @@ pub enum MessagesError {
 }
 
 impl MessagesCommand {
-    /// Replaces this process with `unanimo-messages`, which is beside this program or in PATH. Returns only if that fails.
-    /// `allow_plain_text` is passed on to a relay.
+    /// Replaces this process with `unanimo-messages`, which is beside this program or in PATH. Returns only
+    /// if that fails. `allow_plain_text` is passed on to a relay.
     pub fn run(self, allow_plain_text: bool) -> MessagesError {
         let (command, PassedArguments { arguments }) = match self {
             Self::Relay(arguments) => (Some("relay"), arguments),

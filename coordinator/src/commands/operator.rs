@@ -8,13 +8,13 @@ use thiserror::Error;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 use unanimo_core::{Address, TransactionId, with_causes};
-use unanimo_proto::certificate::RoleTable;
 use unanimo_proto::never_processed;
-use unanimo_proto::transport::{
+use unanimo_proto::v1::{self, admin_client::AdminClient};
+use unanimo_transport::certificate::RoleTable;
+use unanimo_transport::{
     BadAddress, Connector, Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector,
     certificate_refused,
 };
-use unanimo_proto::v1::{self, admin_client::AdminClient};
 
 use super::audit_text;
 use super::status_text::describe;
@@ -23,7 +23,8 @@ use crate::raft::SNAPSHOT_TIMEOUT;
 
 /// Timeout of a command. Long enough for membership changes, which wait until a new node has caught up.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Shorter timeout for queries about a cluster, because a node may have been paused since it returned its status.
+/// Shorter timeout for queries about a cluster, because a node may have been paused since it returned its
+/// status.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Calls one node on behalf of an operator.
@@ -71,7 +72,8 @@ pub enum OperatorError {
     /// The command needs the leader.
     #[error("the cluster has no leader, so nothing was done: `unanimo status` shows the cause")]
     NoLeader,
-    /// The command needs the leader, which other nodes reach but this machine does not. Holds the leader's id.
+    /// The command needs the leader, which other nodes reach but this machine does not. Holds the leader's
+    /// id.
     #[error(
         "node {0} leads, and this machine does not reach it, so nothing was done: run the command on a machine that reaches all nodes"
     )]
@@ -95,7 +97,8 @@ impl Operator {
         Self::over(&TcpConnector::default(), address)
     }
 
-    /// The connector of an operator with the certificate in this folder. Certificates that `unanimo cert` did not issue need a role table.
+    /// The connector of an operator with the certificate in this folder. Certificates that `unanimo cert` did
+    /// not issue need a role table.
     pub fn connector(folder: &Path, roles: Option<RoleTable>) -> Result<Arc<dyn Connector>, OperatorError> {
         let credentials = match roles {
             Some(roles) => Credentials::with_roles(folder, roles)?,
@@ -189,7 +192,8 @@ impl Operator {
         self.call(async |mut node| node.get_status(request).await).await
     }
 
-    /// The status of the node, or the error with which a process at its address answers. None if no process answers.
+    /// The status of the node, or the error with which a process at its address answers. None if no process
+    /// answers.
     pub(super) async fn probe(&self) -> Option<Result<v1::GetStatusReply, String>> {
         let request = v1::GetStatusRequest {
             omit_participants: true,
@@ -225,7 +229,8 @@ impl Operator {
                 break;
             };
             let page = self.status_page(last.participant.clone()).await?;
-            // An empty page is the last one, even if it sets `more_participants`; otherwise a faulty node would keep this loop running.
+            // An empty page is the last one, even if it sets `more_participants`; otherwise a faulty node
+            // would keep this loop running.
             status.more_participants = page.more_participants && !page.participants.is_empty();
             status.participants.extend(page.participants);
         }
@@ -259,7 +264,8 @@ impl Operator {
             .await
     }
 
-    /// The audit trail as this node knows it, oldest command first. Each command is one line of text or, with `json`, one JSON object.
+    /// The audit trail as this node knows it, oldest command first. Each command is one line of text or, with
+    /// `json`, one JSON object.
     pub async fn audit_trail(&self, json: bool) -> Result<String, OperatorError> {
         let request = v1::GetAuditTrailRequest::default();
         let trail = self.call(async |mut node| node.get_audit_trail(request).await);
@@ -295,7 +301,8 @@ impl Operator {
         removal.await.map(drop)
     }
 
-    /// Raises the cluster to the highest level of the leader's version, if all nodes support it, and returns that level.
+    /// Raises the cluster to the highest level of the leader's version, if all nodes support it, and returns
+    /// that level.
     pub async fn finish_upgrade(&self) -> Result<u32, OperatorError> {
         let request = v1::FinishUpgradeRequest::default();
         let finished = self.change(async |mut node| node.finish_upgrade(request).await);
@@ -390,7 +397,8 @@ impl Operator {
         self.call(async |mut node| node.backup(request).await).await
     }
 
-    /// Records the decision of a transaction that a lost cluster may have decided. The reply has the recorded outcome.
+    /// Records the decision of a transaction that a lost cluster may have decided. The reply has the recorded
+    /// outcome.
     pub(super) async fn resolve_transaction(
         &self,
         request: v1::ResolveTransactionRequest,

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::sleep;
-use unanimo_proto::revocations::{REFRESH_INTERVAL, learn};
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
+use unanimo_transport::revocations::{REFRESH_INTERVAL, learn};
 
-/// Learns the revoked certificates before a command makes its first call, and keeps the list up to date until the runtime ends.
+/// Learns the revoked certificates before a command makes its first call, and keeps the list up to date until
+/// the runtime ends.
 ///
-/// An operator usually names one node, which may be the revoked one. So this also asks the nodes that the given ones list.
+/// An operator usually names one node, which may be the revoked one. So this also asks the nodes that the
+/// given ones list.
 pub async fn follow_revocations(connector: &Arc<dyn Connector>, given: &[String]) {
     if connector.credentials().is_none() {
         return;

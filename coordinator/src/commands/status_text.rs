@@ -108,7 +108,8 @@ pub(super) fn describe_participant(known: &v1::ParticipantStatus) -> String {
     )
 }
 
-/// `leads` is true for the cluster's active leader, and false for an elected node that has yet to take over or has lost its majority.
+/// `leads` is true for the cluster's active leader, and false for an elected node that has yet to take over
+/// or has lost its majority.
 pub(super) fn describe_role(status: &v1::GetStatusReply, leads: bool) -> &'static str {
     match status.role() {
         Role::Leader if leads => "leader",

@@ -1,4 +1,5 @@
-//! A configuration under validation. Each check uses the values that are valid so far, so that one problem does not hide another.
+//! A configuration under validation. Each check uses the values that are valid so far, so that one problem
+//! does not hide another.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -6,8 +7,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use unanimo_core::{Address, ClusterId, check_expanded};
-use unanimo_proto::certificate::RoleTable;
-use unanimo_proto::transport::PlainTextRefused;
+use unanimo_transport::PlainTextRefused;
+use unanimo_transport::certificate::RoleTable;
 
 use super::environment::{key_of, override_file, variable_for};
 use super::file::File;
@@ -20,7 +21,8 @@ use super::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsC
 use crate::process::LogFormat;
 use crate::raft::NodeId;
 
-/// Keys whose values differ per node, and often come from its environment. A file that several nodes share may lack them.
+/// Keys whose values differ per node, and often come from its environment. A file that several nodes share
+/// may lack them.
 const KEYS_OF_ONE_NODE: [&str; 6] = [
     "node",
     "listen",
@@ -56,8 +58,8 @@ impl Draft {
         Ok(Self::of(&read_text(file)?))
     }
 
-    /// Reads a node's configuration file in an environment that is meant for another node. Environment variables therefore apply only to
-    /// keys that the file lacks.
+    /// Reads a node's configuration file in an environment that is meant for another node. Environment
+    /// variables therefore apply only to keys that the file lacks.
     pub(crate) fn load_preferring_file(file: &Path) -> Result<Self, ConfigError> {
         let mut draft = Self::preferring_file(&read_text(file)?, &process_environment);
         // That node is not started, so it makes no connections.

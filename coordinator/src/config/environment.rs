@@ -1,7 +1,8 @@
 //! Environment variables for the settings that differ between containers of the same image.
 //!
-//! Kubernetes gives each container variables named after the services of its namespace. A service named `unanimo` produces `UNANIMO_PORT…`
-//! and `UNANIMO_SERVICE_…`, so this module avoids those names and ignores unknown variables.
+//! Kubernetes gives each container variables named after the services of its namespace. A service named
+//! `unanimo` produces `UNANIMO_PORT…` and `UNANIMO_SERVICE_…`, so this module avoids those names and ignores
+//! unknown variables.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -99,7 +100,8 @@ pub(super) fn key_of(variable: &str) -> Option<&'static str> {
     known.map(|known| known.key)
 }
 
-/// Replaces the values for which there is a variable. An empty variable counts as missing, because Compose passes unset ones on as empty.
+/// Replaces the values for which there is a variable. An empty variable counts as missing, because Compose
+/// passes unset ones on as empty.
 pub(super) fn override_file(
     file: &mut File,
     findings: &mut Findings,

@@ -15,7 +15,8 @@ use super::sources::{Source, Sources, line};
 use super::{LimitsConfig, RaftConfig, RetentionConfig};
 use crate::process::LogFormat;
 
-/// The keys of the file. Keys without a default are optional here, because environment variables may set them.
+/// The keys of the file. Keys without a default are optional here, because environment variables may set
+/// them.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct File {
@@ -93,7 +94,8 @@ fn remove(table: &mut DeTable<'_>, at: &Range<usize>) -> Option<String> {
     Some(own)
 }
 
-/// Like `remove`, within a value. Returns the rest of the name, which is empty if the caller has to remove the value itself.
+/// Like `remove`, within a value. Returns the rest of the name, which is empty if the caller has to remove
+/// the value itself.
 fn remove_within(value: &mut Spanned<DeValue<'_>>, at: &Range<usize>) -> Option<String> {
     let is_here = value.span() == *at;
     let within = match value.get_mut() {

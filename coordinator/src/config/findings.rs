@@ -64,7 +64,8 @@ impl Findings {
         self.is_partial
     }
 
-    /// Adds a syntax error of the file. Only the first one of a line counts, because one mistake may cause several.
+    /// Adds a syntax error of the file. Only the first one of a line counts, because one mistake may cause
+    /// several.
     pub(super) fn add_unreadable(&mut self, source: Source, text: &str) {
         self.is_partial = true;
         if self.problems.iter().all(|earlier| earlier.source != source) {
@@ -76,7 +77,8 @@ impl Findings {
         }
     }
 
-    /// Adds a problem, unless an earlier problem causes it: the value is in a malformed line, or is compared with an invalid value.
+    /// Adds a problem, unless an earlier problem causes it: the value is in a malformed line, or is compared
+    /// with an invalid value.
     pub(crate) fn add(&mut self, key: &str, text: impl Into<String>) {
         let (source, text) = (self.sources.nearest(key), text.into());
         let causes = |earlier: &Problem| match earlier.key.as_str() {

@@ -1,5 +1,6 @@
-//! Reloads the limits of a running node. A thread polls the configuration file; while the file cannot be read or is not valid, the earlier
-//! limits stay in force. SIGHUP makes the thread read the file and log the result, even if the file has not changed.
+//! Reloads the limits of a running node. A thread polls the configuration file; while the file cannot be read
+//! or is not valid, the earlier limits stay in force. SIGHUP makes the thread read the file and log the
+//! result, even if the file has not changed.
 //!
 //! All other settings are read only at startup. If they change later, the node logs their names.
 
@@ -41,7 +42,8 @@ impl LiveLimits {
         *self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts a thread that applies the limits of the configuration file whenever they change, as long as a clone of `self` exists.
+    /// Starts a thread that applies the limits of the configuration file whenever they change, as long as a
+    /// clone of `self` exists.
     pub(crate) fn follow(&self, file: PathBuf, signal: ReloadSignal) -> Result<(), Box<dyn Error>> {
         let draft = Draft::load(&file)?;
         for value in draft.replaced() {
@@ -121,7 +123,8 @@ impl Watcher {
     }
 }
 
-/// Parses `text`. `file` is only named in errors and is not read again, because it may have changed since `text` was read.
+/// Parses `text`. `file` is only named in errors and is not read again, because it may have changed since
+/// `text` was read.
 fn read(text: &str, file: &Path) -> Result<(Values, LimitsConfig), ConfigError> {
     let draft = Draft::of(text);
     Ok((values(&draft), draft.finish(file)?.limits))

@@ -1,7 +1,7 @@
 //! The configuration of one coordinator node, from a file and the environment.
 //!
-//! Reading continues after a problem, so that an operator sees all of them: `file` skips values of the wrong type, `environment` replaces
-//! values, and `draft` checks the result.
+//! Reading continues after a problem, so that an operator sees all of them: `file` skips values of the wrong
+//! type, `environment` replaces values, and `draft` checks the result.
 
 pub(crate) mod data_folder;
 mod draft;
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 use unanimo_core::{Address, ClusterId};
-use unanimo_proto::certificate::RoleTable;
+use unanimo_transport::certificate::RoleTable;
 
 use crate::process::LogFormat;
 use crate::raft::NodeId;
@@ -36,8 +36,8 @@ pub(crate) use sections::retention::check_window;
 pub use sections::tls::TlsConfig;
 pub(crate) use settings::describe_settings;
 
-/// The configuration of one coordinator node: a TOML file, and environment variables for some of its keys. See
-/// `coordinator/config/node1.toml` for a sample with every key explained.
+/// The configuration of one coordinator node: a TOML file, and environment variables for some of its keys.
+/// See `coordinator/config/node1.toml` for a sample with every key explained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// The cluster's name; the same on every node and for every participant.
@@ -46,7 +46,8 @@ pub struct Config {
     pub node: NodeId,
     /// Where this node listens, as `address:port`.
     pub listen: String,
-    /// The address at which this node serves its metrics to Prometheus, without authentication. None turns them off.
+    /// The address at which this node serves its metrics to Prometheus, without authentication. None turns
+    /// them off.
     pub metrics_address: Option<SocketAddr>,
     /// How connections are protected.
     pub tls: TlsConfig,
@@ -58,7 +59,8 @@ pub struct Config {
     pub data: PathBuf,
     /// The nodes that form the cluster, including this node, each with its advertised address.
     pub peers: BTreeMap<NodeId, String>,
-    /// Whether this node waits to be added to an existing cluster with `unanimo add-node`, instead of forming a new one.
+    /// Whether this node waits to be added to an existing cluster with `unanimo add-node`, instead of forming
+    /// a new one.
     pub join: bool,
     /// Raft's timing and log.
     pub raft: RaftConfig,
@@ -92,8 +94,8 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Reads and checks a configuration file, and the environment variables that replace some of its values. A relative `data` folder
-    /// is relative to the working directory.
+    /// Reads and checks a configuration file, and the environment variables that replace some of its values.
+    /// A relative `data` folder is relative to the working directory.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
         Draft::load(file)?.finish(file)
     }
@@ -122,7 +124,8 @@ impl Config {
         !is_local && self.tls.accepts_plain_text()
     }
 
-    /// The data folder as an absolute path, for messages: a relative one depends on where the process was started.
+    /// The data folder as an absolute path, for messages: a relative one depends on where the process was
+    /// started.
     pub(crate) fn absolute_data(&self) -> PathBuf {
         std::path::absolute(&self.data).unwrap_or_else(|_| self.data.clone())
     }

@@ -1,5 +1,5 @@
-//! Checks that a node's certificate was issued for that node, at startup and in `unanimo config`, and sets up the connections that use the
-//! certificate.
+//! Checks that a node's certificate was issued for that node, at startup and in `unanimo config`, and sets up
+//! the connections that use the certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use thiserror::Error;
 use unanimo_core::ClusterId;
 use unanimo_core::access::Role;
-use unanimo_proto::certificate::RoleTable;
-use unanimo_proto::transport::{Connector, Credentials, CredentialsError, TcpConnector, TlsConnector};
+use unanimo_transport::certificate::RoleTable;
+use unanimo_transport::{Connector, Credentials, CredentialsError, TcpConnector, TlsConnector};
 
 use super::{Config, TlsConfig};
 use crate::raft::NodeId;
@@ -22,7 +22,8 @@ pub(crate) enum NodeCertificateError {
     Other { found: String, expected: String },
 }
 
-/// The error message for an unusable certificate, prefixed with the configuration key. For callers that do not name the key themselves.
+/// The error message for an unusable certificate, prefixed with the configuration key. For callers that do
+/// not name the key themselves.
 pub(crate) fn unusable_certificate(error: &CredentialsError) -> String {
     format!("configuration key certificates: {error}")
 }

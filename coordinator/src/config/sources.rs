@@ -23,7 +23,8 @@ impl fmt::Display for Source {
     }
 }
 
-/// The sources of all keys that are set, under their full names, such as `limits.in_flight` and `peers[1].address`.
+/// The sources of all keys that are set, under their full names, such as `limits.in_flight` and
+/// `peers[1].address`.
 #[derive(Debug, Default)]
 pub(super) struct Sources {
     known: BTreeMap<String, Source>,
@@ -97,7 +98,8 @@ impl Sources {
     pub(super) fn of(&self, key: &str) -> Source {
         match (self.known.get(key), self.nearest(key)) {
             (Some(source), _) => *source,
-            // The key is part of a value that a variable sets as a whole, such as a peer's address in `UNANIMO_PEERS`.
+            // The key is part of a value that a variable sets as a whole, such as a peer's address in
+            // `UNANIMO_PEERS`.
             (None, source @ Source::Environment { .. }) => source,
             (None, Source::File { .. } | Source::Default) => Source::Default,
         }

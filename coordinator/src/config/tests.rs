@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use unanimo_proto::transport::PlainText;
+use unanimo_transport::PlainText;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Records the commands of operators in the replicated audit trail.
 //!
-//! The node that receives a command creates the entry, and the leader proposes it. Entries are idempotent, so the node retries until the
-//! leader confirms.
+//! The node that receives a command creates the entry, and the leader proposes it. Entries are idempotent, so
+//! the node retries until the leader confirms.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -18,7 +18,8 @@ use super::state::peer_nodes::RecordOutcome;
 use super::{Driver, DriverError, SettingError};
 use crate::audit_log;
 
-/// Timeout for recording an entry, including retries. After it, the entry is only in the log output of this node.
+/// Timeout for recording an entry, including retries. After it, the entry is only in the log output of this
+/// node.
 const RECORDING_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -30,8 +31,8 @@ pub(crate) enum CommandFailure<'a> {
     Refused(&'a str),
     /// The caller's role does not allow the command.
     Forbidden(&'a str),
-    /// The caller has no certificate, and needs one. This failure is logged but not recorded, because any program that reaches the port
-    /// could fill the trail.
+    /// The caller has no certificate, and needs one. This failure is logged but not recorded, because any
+    /// program that reaches the port could fill the trail.
     NoCertificate(&'a str),
 }
 
@@ -74,8 +75,8 @@ impl Auditor {
         })
     }
 
-    /// The number of the next entry. Its upper half increases with each entry of this node; its random lower half makes it unique among
-    /// nodes.
+    /// The number of the next entry. Its upper half increases with each entry of this node; its random lower
+    /// half makes it unique among nodes.
     fn number(&self, random: u128) -> u64 {
         let next = self.next.fetch_add(1, Ordering::Relaxed);
         u64::from(next) << 32 | u64::from(random as u32)
@@ -83,8 +84,9 @@ impl Auditor {
 }
 
 impl Driver {
-    /// Starts to record a command that this node received. The task ends once the entry is in the trail, or cannot be recorded. None if the
-    /// command's failure exceeds its quota, or is of a kind that is only logged.
+    /// Starts to record a command that this node received. The task ends once the entry is in the trail, or
+    /// cannot be recorded. None if the command's failure exceeds its quota, or is of a kind that is only
+    /// logged.
     pub(crate) fn audit(
         &self,
         caller: String,
@@ -98,8 +100,8 @@ impl Driver {
             Some(failure) => Some(auditor.admit(failure)?),
         };
         let entry = AuditEntry {
-            // Only leaders of earlier versions use this time; a leader of this version sets the timestamp itself. If the table cannot be
-            // read, the node is about to stop.
+            // Only leaders of earlier versions use this time; a leader of this version sets the timestamp
+            // itself. If the table cannot be read, the node is about to stop.
             time: self
                 .id_clocks()
                 .map_or_else(|_| shared.time.wall_clock(), |clocks| clocks.timestamp()),
@@ -142,8 +144,8 @@ impl Driver {
         Ok(trail.map_err(DriverError::storage)?)
     }
 
-    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader determines whether there is one,
-    /// because it applies a new level before the followers do.
+    /// Retries until the entry is recorded. False if the cluster has no audit trail yet. The leader
+    /// determines whether there is one, because it applies a new level before the followers do.
     async fn record_at_leader(&self, entry: &AuditEntry) -> bool {
         let shared = &self.shared;
         loop {
@@ -186,7 +188,8 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Fails while the cluster's level is below [`Level::AUDIT`], because a node of an earlier version stops at an unknown log entry.
+    /// Fails while the cluster's level is below [`Level::AUDIT`], because a node of an earlier version stops
+    /// at an unknown log entry.
     pub(super) fn check_audit_level(&self) -> Result<(), SettingError> {
         let level = self.level();
         if level < Level::AUDIT {

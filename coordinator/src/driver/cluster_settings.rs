@@ -1,7 +1,7 @@
 //! Cluster settings, and the level of the replicated protocol that they need.
 //!
-//! A new cluster starts at the highest level that all its first members support. During a rolling upgrade the level is unchanged until an
-//! operator finishes the upgrade, so that each node can be rolled back.
+//! A new cluster starts at the highest level that all its first members support. During a rolling upgrade the
+//! level is unchanged until an operator finishes the upgrade, so that each node can be rolled back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use super::{Driver, DriverError};
 use crate::config::check_window;
 use crate::raft::{MembershipError, NodeId};
 
-/// How long the first leader of a new cluster waits for the levels of the other members. Short, because all of them have just replied
-/// during bootstrap.
+/// How long the first leader of a new cluster waits for the levels of the other members. Short, because all
+/// of them have just replied during bootstrap.
 const FIRST_LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -176,8 +176,9 @@ impl DriverState {
         }
     }
 
-    /// Raises the cluster to the level that `choose` selects. Membership changes wait until the proposal has ended, because a node added
-    /// meanwhile might not support the level; it would then stop, but still count as a voter.
+    /// Raises the cluster to the level that `choose` selects. Membership changes wait until the proposal has
+    /// ended, because a node added meanwhile might not support the level; it would then stop, but still count
+    /// as a voter.
     async fn raise(
         self: &Arc<Self>,
         choose: fn(&[Member]) -> Result<Level, SettingError>,
@@ -230,8 +231,8 @@ impl DriverState {
         self.raise(supported_by_all).await.map(drop)
     }
 
-    /// Proposes the first settings of a new cluster before it takes transactions. If a member does not reply in time, the retention task
-    /// proposes them later.
+    /// Proposes the first settings of a new cluster before it takes transactions. If a member does not reply
+    /// in time, the retention task proposes them later.
     pub(super) async fn initialize_settings(self: &Arc<Self>, term: u64) {
         self.participants.identify(self.replica.settings());
         let deadline = Instant::now() + FIRST_LEVELS_TIMEOUT;
@@ -295,7 +296,8 @@ impl Driver {
         self.shared.window()
     }
 
-    /// Raises the cluster to the highest level of this version, if every member supports it. Returns the level.
+    /// Raises the cluster to the highest level of this version, if every member supports it. Returns the
+    /// level.
     pub(crate) async fn finish_upgrade(&self) -> Result<Level, SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
@@ -389,7 +391,8 @@ impl DriverState {
             after = Some(*last);
             let page = page.into_iter();
             let named = page.filter(|(_, record)| record.unacknowledged.contains(participant));
-            // Checks the transactions concurrently, so that a page takes only as long as its slowest transaction.
+            // Checks the transactions concurrently, so that a page takes only as long as its slowest
+            // transaction.
             let checked = named.map(|(transaction, _)| self.filter_unacknowledged(transaction, participant));
             let open = try_join_all(checked).await?;
             if let Some(open) = open.into_iter().flatten().next() {
@@ -398,9 +401,10 @@ impl DriverState {
         }
     }
 
-    /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task records all acknowledgements
-    /// together once the last one arrives. This method records those received so far without waiting, because the next leader would
-    /// otherwise redeliver the decision to the removed participant, which it cannot reach.
+    /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task
+    /// records all acknowledgements together once the last one arrives. This method records those received so
+    /// far without waiting, because the next leader would otherwise redeliver the decision to the removed
+    /// participant, which it cannot reach.
     async fn filter_unacknowledged(
         &self,
         transaction: TransactionId,

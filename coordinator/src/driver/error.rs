@@ -11,7 +11,8 @@ use crate::raft::ProposeError;
 /// Error of a call to the driver. `service/status.rs` maps it to a status code.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum DriverError {
-    /// This node is not the leader, is not yet ready, or has no recent confirmation from a majority; nothing was started.
+    /// This node is not the leader, is not yet ready, or has no recent confirmation from a majority; nothing
+    /// was started.
     #[error("this node is not the leader")]
     NotLeader,
     /// This node is stopping; nothing was started.
@@ -30,7 +31,8 @@ pub(crate) enum DriverError {
         bytes: usize,
         stalled: usize,
     },
-    /// Too many retried requests are waiting for the outcomes of active transactions (R14). The transactions themselves continue.
+    /// Too many retried requests are waiting for the outcomes of active transactions (R14). The transactions
+    /// themselves continue.
     #[error(
         "the transaction is active, and {calls} calls with {bytes} bytes of operations wait for the outcomes of retried requests; outcome \
          unknown, retry"
@@ -64,7 +66,8 @@ pub(crate) enum DriverError {
         transaction: TransactionId,
         watermark: TransactionId,
     },
-    /// The time in the id is too far in the future, so its record would be kept for too long (R7). Nothing was started.
+    /// The time in the id is too far in the future, so its record would be kept for too long (R7). Nothing
+    /// was started.
     #[error(
         "the id of transaction {transaction} is from {}, but the clocks of the cluster show {}, and the tolerance is {tolerance:?}: \
          nothing was started. The clock of the id's creator is ahead: correct it",
@@ -75,7 +78,8 @@ pub(crate) enum DriverError {
         ahead: Duration,
         tolerance: Duration,
     },
-    /// The command does not fit into one log entry. The limits on members and names keep decisions far smaller.
+    /// The command does not fit into one log entry. The limits on members and names keep decisions far
+    /// smaller.
     #[error("a log entry of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge { bytes: usize, limit: usize },
     /// The limit on registered participants is reached, and this participant is new (R14).
@@ -87,8 +91,8 @@ pub(crate) enum DriverError {
         participant: ParticipantId,
         limit: usize,
     },
-    /// The participant registers an address that is only valid on its own host, and the coordinator cannot tell which host the registration
-    /// came from.
+    /// The participant registers an address that is only valid on its own host, and the coordinator cannot
+    /// tell which host the registration came from.
     #[error(
         "participant {participant} registers the address {address}, which is only valid on its own host, and the registration's source \
          host is unknown: start the participant with an address that coordinators can reach"
@@ -120,7 +124,8 @@ pub(crate) enum DriverError {
         participant: ParticipantId,
         level: Level,
     },
-    /// The transaction is older than this cluster, and the lost cluster that this one replaces may have decided it.
+    /// The transaction is older than this cluster, and the lost cluster that this one replaces may have
+    /// decided it.
     #[error(
         "transaction {transaction} is from before this cluster replaced a lost one, which may have committed it: look up \
          the outcome at its other members and its initiator. Record it with `unanimo resolve`, or, after a retention window, apply the \

@@ -1,12 +1,14 @@
 //! The driver: runs transactions on the leader, from the request to the last acknowledgement.
 //!
-//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`] answers clients and in-doubt
-//! participants; one task runs one transaction ([`transaction`]); [`participant_calls`] calls the members; [`state`] has the parts that the
-//! tasks share, such as the proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the work of
-//! the previous one.
+//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`]
+//! answers clients and in-doubt participants; one task runs one transaction ([`transaction`]);
+//! [`participant_calls`] calls the members; [`state`] has the parts that the tasks share, such as the
+//! proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the
+//! work of the previous one.
 //!
-//! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the table (R1, R2),
-//! prepared branches are in the participants' journals (R3), and missing votes are requested again (R6).
+//! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the
+//! table (R1, R2), prepared branches are in the participants' journals (R3), and missing votes are requested
+//! again (R6).
 
 mod audit;
 mod backups;
@@ -33,8 +35,8 @@ use tokio_util::task::TaskTracker;
 use unanimo_core::coordinator::IdClocks;
 use unanimo_core::table::Horizon;
 use unanimo_core::{ClusterId, ParticipantId};
-use unanimo_proto::transport::{Clock, Connector};
 use unanimo_proto::v1::DecisionSample;
+use unanimo_transport::{Clock, Connector};
 
 use crate::config::{LimitsConfig, LiveLimits, RetentionConfig};
 use crate::node::IdSource;
@@ -57,8 +59,8 @@ use state::DriverState;
 use state::in_doubt::InDoubtTransactions;
 use transaction_usage::Load;
 
-/// The facade that the gRPC handlers call. Each submodule adds the methods for its requests; the data is private to the parts of
-/// [`DriverState`] and [`RequestState`]. Cheap to clone.
+/// The facade that the gRPC handlers call. Each submodule adds the methods for its requests; the data is
+/// private to the parts of [`DriverState`] and [`RequestState`]. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Driver {
     shared: Arc<DriverState>,
@@ -78,8 +80,8 @@ struct RequestState {
 }
 
 impl Driver {
-    /// Starts the driver of one node. It runs transactions while the node's replica leads. A leader stops running them after
-    /// `quorum_timeout` without replies from a majority.
+    /// Starts the driver of one node. It runs transactions while the node's replica leads. A leader stops
+    /// running them after `quorum_timeout` without replies from a majority.
     pub(crate) fn start(
         cluster: ClusterId,
         config: (LiveLimits, RetentionConfig),
@@ -124,13 +126,14 @@ impl Driver {
         })
     }
 
-    /// The results of recent calls to a participant; none if this node has not called it since it became leader.
+    /// The results of recent calls to a participant; none if this node has not called it since it became
+    /// leader.
     pub(crate) fn participant_health(&self, participant: &ParticipantId) -> Option<HealthReport> {
         self.shared.participants.health(participant)
     }
 
-    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged a decision. To be called
-    /// every second.
+    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged
+    /// a decision. To be called every second.
     pub(crate) fn expire_missed_votes(&self) {
         self.shared.participants.expire_missed_votes();
     }
@@ -164,13 +167,15 @@ impl Driver {
         self.shared.usage.load()
     }
 
-    /// Refuses new transactions, and waits up to `timeout` until the callers of the active ones have their answers.
+    /// Refuses new transactions, and waits up to `timeout` until the callers of the active ones have their
+    /// answers.
     pub(crate) async fn drain(&self, timeout: Duration) {
         self.shared.leader.running().hand_over();
         let deadline = Instant::now() + timeout;
         loop {
             let all_decided = self.shared.usage.in_flight() == 0;
-            // Sleeps once more after the last decision, so that it is sent to the members, and its answer has begun to wait for them.
+            // Sleeps once more after the last decision, so that it is sent to the members, and its answer has
+            // begun to wait for them.
             tokio::time::sleep(Duration::from_millis(10)).await;
             let all_answered = all_decided && self.requests.waiting_answers.is_empty();
             if all_answered || Instant::now() >= deadline {

@@ -10,7 +10,8 @@ use super::Driver;
 /// Maximum number of versions (R14).
 const MAX_VERSIONS: usize = 100_000;
 
-/// The version that each participant reported when it last registered with this leader. Participants register again every 30 seconds.
+/// The version that each participant reported when it last registered with this leader. Participants register
+/// again every 30 seconds.
 #[derive(Default)]
 pub(super) struct ParticipantVersions(Mutex<BTreeMap<ParticipantId, String>>);
 
@@ -24,7 +25,8 @@ impl Driver {
     /// Notes the version of a registered participant.
     pub(crate) fn note_version(&self, participant: ParticipantId, version: Option<&str>) {
         let mut versions = self.requests.versions.lock();
-        // Clears a full map, because nothing else evicts removed participants. Live participants report their version again.
+        // Clears a full map, because nothing else evicts removed participants. Live participants report their
+        // version again.
         if versions.len() >= MAX_VERSIONS {
             versions.clear();
         }

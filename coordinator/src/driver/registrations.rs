@@ -33,9 +33,9 @@ impl Drop for PendingRegistration<'_> {
 }
 
 impl Driver {
-    /// Records the addresses of a participant and the end position of its journal (R11). A wildcard host, such as `0.0.0.0`, is replaced by
-    /// `origin`, the host that sent the registration. If a renewal differs from the table only by an earlier position, returns the table's
-    /// position.
+    /// Records the addresses of a participant and the end position of its journal (R11). A wildcard host,
+    /// such as `0.0.0.0`, is replaced by `origin`, the host that sent the registration. If a renewal differs
+    /// from the table only by an earlier position, returns the table's position.
     pub(crate) async fn register(
         &self,
         registering: RegisterMessage,
@@ -93,7 +93,8 @@ impl Driver {
         }
     }
 
-    /// Refuses a participant that has never registered. Accepts a removed one, because it may still have transactions.
+    /// Refuses a participant that has never registered. Accepts a removed one, because it may still have
+    /// transactions.
     pub(crate) fn check_known(&self, participant: &ParticipantId) -> Result<(), DriverError> {
         match self.shared.table.registration(participant)? {
             Some(_) => Ok(()),
@@ -114,10 +115,12 @@ impl Driver {
         }
         let limit = shared.usage.limits().participants;
         let (guard, pending) = self.requests.pending_registrations.admit();
-        // A no-op command as a barrier: it is applied after any in-flight registration whose call was cancelled.
+        // A no-op command as a barrier: it is applied after any in-flight registration whose call was
+        // cancelled.
         shared.table.propose(Command::Advance(Horizon::default())).await?;
-        // The table is read after this participant is counted, so every other new participant is in the count, in the table, or briefly in
-        // both. The limit therefore holds. Close to the limit, a participant may be refused although there is room, and retries.
+        // The table is read after this participant is counted, so every other new participant is in the
+        // count, in the table, or briefly in both. The limit therefore holds. Close to the limit, a
+        // participant may be refused although there is room, and retries.
         let known = shared.replica.count_registrations_async(limit).await;
         let known = known.map_err(DriverError::storage)?;
         if known + pending > limit {
@@ -132,7 +135,7 @@ impl Driver {
 fn outdated_reason(known: &Addresses, offered: &Addresses) -> String {
     let switched = |before: &str| {
         format!(
-            "it last ran {before} a data folder. Start it that way again; docs/postgres.md says how to switch"
+            "it last ran {before} a data folder. Start it that way again; docs/guides/postgres.md says how to switch"
         )
     };
     let old_copy = |data: &str| {
@@ -150,8 +153,8 @@ fn outdated_reason(known: &Addresses, offered: &Addresses) -> String {
 }
 
 impl DriverState {
-    /// Refuses a variant of `Addresses` that the cluster's level does not support, because a node of an earlier version would apply the
-    /// registration without its addresses.
+    /// Refuses a variant of `Addresses` that the cluster's level does not support, because a node of an
+    /// earlier version would apply the registration without its addresses.
     fn check_level(&self, participant: &ParticipantId, addresses: &Addresses) -> Result<(), DriverError> {
         let level = self.level();
         if level < addresses.level() {
@@ -174,8 +177,9 @@ impl DriverState {
             address: registered.to_owned(),
         };
         let address: Address = registered.parse().map_err(|_| unknown())?;
-        // A retry may come from another address of the same host, or through another node. The recorded address is kept, because the
-        // table would otherwise mistake the retry for a second copy of the participant.
+        // A retry may come from another address of the same host, or through another node. The recorded
+        // address is kept, because the table would otherwise mistake the retry for a second copy of the
+        // participant.
         let is_same = |known: &Address| {
             *known == address || (address.is_unspecified() && known.port() == address.port())
         };

@@ -10,8 +10,8 @@ use unanimo_core::{Generation, ParticipantId};
 
 use super::{Driver, DriverError, SettingError};
 
-/// The participants for which a new generation has tried to register at this node. Only the leader's memory has them, so an admission
-/// lapses with its leader.
+/// The participants for which a new generation has tried to register at this node. Only the leader's memory
+/// has them, so an admission lapses with its leader.
 pub(super) struct Successions {
     origin: Instant,
     by_participant: Mutex<BTreeMap<ParticipantId, Succession>>,

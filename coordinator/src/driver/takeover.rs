@@ -1,4 +1,5 @@
-//! Leadership: a new leader catches up, then resumes delivery of the decisions that members have yet to acknowledge.
+//! Leadership: a new leader catches up, then resumes delivery of the decisions that members have yet to
+//! acknowledge.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,13 +13,15 @@ use crate::raft::{Leadership, Replica};
 
 /// Interval of the leader's quorum check.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Delay between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads one page per quorum check, to
-/// bound its cost. It skips the delays after a takeover, and when a member becomes reachable again.
+/// Delay between two sweeps of the table for unacknowledged decisions that no task delivers. A sweep reads
+/// one page per quorum check, to bound its cost. It skips the delays after a takeover, and when a member
+/// becomes reachable again.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 /// Records in a page.
 const PAGE: usize = 256;
 
-/// Runs the takeover, the sweep and retention in every term in which this node is elected, until the driver is dropped.
+/// Runs the takeover, the sweep and retention in every term in which this node is elected, until the driver
+/// is dropped.
 pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Duration) {
     let Some(mut leadership) = weak.upgrade().map(|shared| shared.replica.leadership()) else {
         return;
@@ -84,7 +87,8 @@ async fn lead(
         }
         let sweep_due = shared.participants.windows.sweep_due();
         drop(shared);
-        // Cancel safe: `changed` only marks the value as seen, and `Notify` keeps a notification that is not taken.
+        // Cancel safe: `changed` only marks the value as seen, and `Notify` keeps a notification that is not
+        // taken.
         tokio::select! {
             changed = leadership.changed() => if changed.is_err() { return },
             () = sweep_due.notified() => {
@@ -96,7 +100,8 @@ async fn lead(
     }
 }
 
-/// Whether a majority has confirmed this leader within the timeout. Also true if the time of the last confirmation is unknown.
+/// Whether a majority has confirmed this leader within the timeout. Also true if the time of the last
+/// confirmation is unknown.
 fn has_quorum(replica: &Replica, timeout: Duration) -> bool {
     let since_quorum = replica.status().since_quorum_ms;
     since_quorum.is_none_or(|since| u128::from(since) < timeout.as_millis())
@@ -118,13 +123,15 @@ impl Sweep {
         }
     }
 
-    /// Skips the delays in this pass and the next, because the decisions of a member that is reachable again may be anywhere in the table.
+    /// Skips the delays in this pass and the next, because the decisions of a member that is reachable again
+    /// may be anywhere in the table.
     fn skip_delays(&mut self) {
         self.urgent_passes = 2;
     }
 
-    /// Resumes delivery for one page of decisions, left by an earlier leader or deferred because a member was unreachable. Returns the
-    /// delay before the next page. The cursor is kept even if a page is cut short, so that the first decisions cannot starve later ones.
+    /// Resumes delivery for one page of decisions, left by an earlier leader or deferred because a member was
+    /// unreachable. Returns the delay before the next page. The cursor is kept even if a page is cut short,
+    /// so that the first decisions cannot starve later ones.
     async fn next_page(&mut self, shared: &Arc<DriverState>, term: u64) -> Duration {
         let page = match shared.replica.unended_async(self.after, PAGE).await {
             Ok(page) => page,
@@ -143,14 +150,14 @@ impl Sweep {
             };
         }
         for (transaction, record) in page {
-            // Deliberately exceeds the limit by one. A task whose member is unreachable returns its delivery to the sweep only above the
-            // limit, and that makes room for other deliveries.
+            // Deliberately exceeds the limit by one. A task whose member is unreachable returns its delivery
+            // to the sweep only above the limit, and that makes room for other deliveries.
             if shared.usage.is_over_completing_limit() {
                 return CHECK_INTERVAL;
             }
             self.after = Some(transaction);
-            // The record is read again below, because the page may be stale: since the page was read, a task may have recorded its
-            // acknowledgements and ended.
+            // The record is read again below, because the page may be stale: since the page was read, a task
+            // may have recorded its acknowledgements and ended.
             if shared.leader.runs(transaction)
                 || !shared.participants.windows.have_room(&record.unacknowledged)
             {

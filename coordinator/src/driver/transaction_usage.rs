@@ -1,4 +1,5 @@
-//! Counts the transactions and calls of this node, and the bytes of their operations, against its limits (R14).
+//! Counts the transactions and calls of this node, and the bytes of their operations, against its limits
+//! (R14).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,8 +14,8 @@ pub(crate) struct TransactionUsage {
     active: AtomicUsize,
     /// Transactions that are voting or deciding, limited by `limits.in_flight` and `limits.in_flight_mib`.
     in_flight: Usage,
-    /// Transactions in flight with overdue votes. They may last until the voting deadline, so they are counted separately and do not crowd
-    /// out transactions with other members.
+    /// Transactions in flight with overdue votes. They may last until the voting deadline, so they are
+    /// counted separately and do not crowd out transactions with other members.
     stalled: Usage,
     /// Duplicate calls for an active request. Each keeps its operations in memory until the answer.
     repeated: Usage,
@@ -63,15 +64,16 @@ impl TransactionUsage {
         self.in_flight.count()
     }
 
-    /// Whether more transactions wait for acknowledgements than `limits.completing`. Deliveries to unreachable members are then left to the
-    /// sweep.
+    /// Whether more transactions wait for acknowledgements than `limits.completing`. Deliveries to
+    /// unreachable members are then left to the sweep.
     pub(super) fn is_over_completing_limit(&self) -> bool {
         self.load().completing > self.limits().completing
     }
 
-    /// Reserves a slot for a transaction. Stalled transactions do not count against the limit, unless a member of the new transaction has
-    /// overdue votes. The total, including stalled ones, never exceeds twice the limit. To be called under the lock of the active
-    /// transactions, because it checks before it reserves.
+    /// Reserves a slot for a transaction. Stalled transactions do not count against the limit, unless a
+    /// member of the new transaction has overdue votes. The total, including stalled ones, never exceeds
+    /// twice the limit. To be called under the lock of the active transactions, because it checks before it
+    /// reserves.
     pub(super) fn admit(
         self: &Arc<Self>,
         operation_bytes: usize,
@@ -106,8 +108,8 @@ impl TransactionUsage {
         })
     }
 
-    /// Counts a duplicate call for an active request. The in-flight limits are doubled for these calls, because up to twice as many
-    /// transactions are in flight while votes are overdue.
+    /// Counts a duplicate call for an active request. The in-flight limits are doubled for these calls,
+    /// because up to twice as many transactions are in flight while votes are overdue.
     pub(super) fn admit_repeated(
         self: &Arc<Self>,
         operation_bytes: usize,
@@ -126,7 +128,8 @@ impl TransactionUsage {
 
 /// A reservation against the in-flight limit, released on drop.
 ///
-/// A slot is reserved before the driver records anything that a refusal would have to undo, such as the binding of an idempotency key.
+/// A slot is reserved before the driver records anything that a refusal would have to undo, such as the
+/// binding of an idempotency key.
 pub(crate) struct InFlightSlot {
     usage: Arc<TransactionUsage>,
     bytes: usize,

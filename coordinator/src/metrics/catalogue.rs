@@ -1,5 +1,5 @@
-//! The names, labels and meanings of all metrics. `docs/operations/metrics.md` explains how to interpret each, and a test
-//! compares the two.
+//! The names, labels and meanings of all metrics. `docs/reference/metrics.md` explains how to interpret each,
+//! and a test compares the two.
 
 use metrics::{Unit, counter, gauge, histogram};
 use unanimo_proto::ErrorReason;
@@ -273,8 +273,8 @@ const OUTCOMES: [(&str, &str); 5] = [
     ("aborted", "presumed"),
 ];
 
-/// Describes all metrics to the recorder and sets them to zero, because a rate query misses the first event of a counter that did not exist
-/// before it.
+/// Describes all metrics to the recorder and sets them to zero, because a rate query misses the first event
+/// of a counter that did not exist before it.
 pub(crate) fn describe() {
     for Metric {
         name,
@@ -327,7 +327,8 @@ pub(crate) fn describe() {
     // Infinite until the node loads a certificate.
     gauge!(CERTIFICATE_REMAINING).set(f64::INFINITY);
     gauge!(CERTIFICATE_RENEWAL).set(f64::INFINITY);
-    // The label of a participant appears with the first call to it. An empty label exports these metrics from the start.
+    // The label of a participant appears with the first call to it. An empty label exports these metrics from
+    // the start.
     for name in [
         PARTICIPANT_FAILING,
         ADDRESSES_FAILING,
@@ -373,8 +374,8 @@ mod tests {
         let defined: BTreeSet<&str> = ALL.iter().map(|metric| metric.name).collect();
         assert_eq!(defined.len(), ALL.len(), "names are unique");
         let page = concat!(
-            include_str!("../../../docs/operations/metrics.md"),
-            include_str!("../../../docs/operations/participant-metrics.md")
+            include_str!("../../../docs/reference/metrics.md"),
+            include_str!("../../../docs/reference/participant-metrics.md")
         );
         assert_eq!(named(page, "unanimo_coordinator_"), defined);
         let of_process: BTreeSet<&str> = process::ALL.iter().map(|(name, ..)| *name).collect();

@@ -6,7 +6,7 @@ use metrics::{counter, gauge, histogram};
 use unanimo_core::access::{self, RoleKind};
 use unanimo_core::{AbortReason, Decision, ParticipantId};
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::{Credentials, refused_connections};
+use unanimo_transport::{Credentials, refused_connections};
 
 use super::names::{
     ADDRESSES_FAILING, ADOPTED, ALARMS, CERTIFICATE_REMAINING, CERTIFICATE_RENEWAL, CONNECTIONS_REFUSED,
@@ -56,8 +56,8 @@ pub(crate) fn count_refusal(call: Call, reason: Option<ErrorReason>) {
     counter!(REFUSALS, "call" => call.label(), "reason" => reason).increment(1);
 }
 
-/// Counts a call that is refused because of its caller, such as one with the wrong role or a revoked certificate. `role` is None on a
-/// plain-text connection, and `call` is None for an unknown method.
+/// Counts a call that is refused because of its caller, such as one with the wrong role or a revoked
+/// certificate. `role` is None on a plain-text connection, and `call` is None for an unknown method.
 pub(crate) fn count_forbidden(call: Option<access::Call>, role: Option<RoleKind>) {
     let call = call.map_or("any".to_owned(), |call| call.to_string());
     let role = role.map_or("none", RoleKind::as_str);

@@ -1,8 +1,8 @@
-//! The metrics of a coordinator node, recorded through the `metrics` crate. A program that collects them installs a recorder
-//! before the node starts.
+//! The metrics of a coordinator node, recorded through the `metrics` crate. A program that collects them
+//! installs a recorder before the node starts.
 //!
-//! Labels have few values: never the id of a transaction, or free text (R14). The only label values that are not fixed are the ids of nodes
-//! and registered participants, whose number is limited.
+//! Labels have few values: never the id of a transaction, or free text (R14). The only label values that are
+//! not fixed are the ids of nodes and registered participants, whose number is limited.
 
 mod catalogue;
 mod events;

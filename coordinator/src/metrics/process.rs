@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use metrics::{Unit, gauge};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeVal;
-use unanimo_proto::transport::descriptor_limit;
+use unanimo_transport::descriptor_limit;
 
 /// A gauge, because counters of the `metrics` crate are whole numbers.
 const CPU: &str = "process_cpu_seconds_total";

@@ -2,8 +2,8 @@
 
 use thiserror::Error;
 use unanimo_core::AddressError;
-use unanimo_proto::transport::CredentialsError;
 use unanimo_table::TableError;
+use unanimo_transport::CredentialsError;
 
 use super::ExportError;
 use crate::cluster::BootstrapError;
@@ -55,7 +55,8 @@ pub enum RunError {
     /// The node cannot be part of its cluster.
     #[error(transparent)]
     Bootstrap(#[from] BootstrapError),
-    /// A write or a forced write failed. It is not retried: the process stops, and recovers from what is on disk (R10).
+    /// A write or a forced write failed. It is not retried: the process stops, and recovers from what is on
+    /// disk (R10).
     #[error(
         "the storage of this node failed, so it stops: {0}. Check the disk and its free space, then start the node \
          again: it recovers from its disk"

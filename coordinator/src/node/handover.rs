@@ -8,14 +8,15 @@ use tokio::time::timeout;
 use crate::driver::Driver;
 use crate::raft::{MembershipError, NodeId, Replica};
 
-/// How long a stopping leader waits for transactions that are voting. It accepts no new transactions meanwhile, so the wait is short: a
-/// hung participant must not delay clients longer than a leader crash would. Most transactions have their votes within milliseconds.
+/// How long a stopping leader waits for transactions that are voting. It accepts no new transactions
+/// meanwhile, so the wait is short: a hung participant must not delay clients longer than a leader crash
+/// would. Most transactions have their votes within milliseconds.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for this node's driver to notice that the successor leads.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Waits for transactions that are voting, because the next leader could only answer that their outcome is unknown. Then
-/// transfers the leadership, if this node has it.
+/// Waits for transactions that are voting, because the next leader could only answer that their outcome is
+/// unknown. Then transfers the leadership, if this node has it.
 pub(super) async fn hand_over(replica: &Replica, driver: &Driver) {
     driver.drain(DRAIN_TIMEOUT).await;
     if !driver.is_ready() {
@@ -40,7 +41,8 @@ pub(super) async fn hand_over(replica: &Replica, driver: &Driver) {
     }
 }
 
-/// The other voters, sorted by how fast they can take over: those that replied recently first, then by the length of their logs.
+/// The other voters, sorted by how fast they can take over: those that replied recently first, then by the
+/// length of their logs.
 fn successors(replica: &Replica) -> Vec<NodeId> {
     let status = replica.status();
     let others = status.nodes.iter().filter(|other| other.node != status.node);

@@ -14,7 +14,7 @@ use thiserror::Error;
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
-use unanimo_proto::transport::{Acceptor, Connection};
+use unanimo_transport::{Acceptor, Connection};
 
 use crate::metrics::{VOTE_TIME, describe_process, update_process};
 use crate::process::serve_request;
@@ -26,9 +26,11 @@ const BUCKETS: [f64; 15] = [
 ];
 /// How often histograms are compacted.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Limit of open connections. Separate from that of the gRPC port, so that an overloaded node can still be observed.
+/// Limit of open connections. Separate from that of the gRPC port, so that an overloaded node can still be
+/// observed.
 const MAX_CONNECTIONS: usize = 64;
-/// Bucket bounds for each participant's vote latency. They are few, because there may be thousands of participants.
+/// Bucket bounds for each participant's vote latency. They are few, because there may be thousands of
+/// participants.
 const VOTE_BUCKETS: [f64; 4] = [0.01, 0.1, 1.0, 10.0];
 
 /// The metrics cannot be served.
@@ -44,8 +46,8 @@ pub struct ExportError {
 /// Whether the process can serve calls.
 type ReadinessCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 
-/// Installs the metrics recorder (possible only once per process), and serves the metrics until the handle is dropped. This function is for
-/// a process that runs no node, so the readiness probe always succeeds.
+/// Installs the metrics recorder (possible only once per process), and serves the metrics until the handle is
+/// dropped. This function is for a process that runs no node, so the readiness probe always succeeds.
 ///
 /// # Errors
 ///
@@ -77,8 +79,8 @@ pub(super) async fn export(
     ))))
 }
 
-/// Completes with the reason if the exporter's task panics. The process then has to exit, because histograms grow without bound unless they
-/// are compacted.
+/// Completes with the reason if the exporter's task panics. The process then has to exit, because histograms
+/// grow without bound unless they are compacted.
 pub async fn watch_exporter(exporter: Option<&mut AbortOnDropHandle<()>>) -> String {
     if let Some(exporter) = exporter
         && let Err(error) = exporter.await

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::Address;
-use unanimo_proto::transport::Acceptor;
+use unanimo_transport::Acceptor;
 
 use crate::cluster::{Bootstrap, ClusterNodes, LocalNode, OwnAddress};
 use crate::config::{Config, LiveLimits, TlsConfig};
@@ -38,8 +38,8 @@ use server::Services;
 
 /// How long a stopping node waits for its tasks and for open connections.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients find the next leader sooner once
-/// their connection is closed.
+/// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients
+/// find the next leader sooner once their connection is closed.
 const FAILED_STOP_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Runs one node until `shutdown` completes or the node fails.
@@ -125,7 +125,8 @@ async fn run_node(
     shutdown: BoxFuture<'static, ()>,
 ) -> Result<(), RunError> {
     let (replica, raft) = Replica::start(replica_options(&config), parts.replica_parts()).await?;
-    // A rebuilt table can now be marked complete: it records its last applied entry, and the log or the snapshot has all later ones.
+    // A rebuilt table can now be marked complete: it records its last applied entry, and the log or the
+    // snapshot has all later ones.
     std::mem::replace(&mut parts.rebuilt, Box::new(|| Ok(())))()?;
     crate::metrics::describe();
     crate::metrics::set_plain_text_accepted(config.accepts_plain_text());
@@ -203,7 +204,8 @@ struct Node {
 }
 
 impl Node {
-    /// Shuts the node down. `result` is the reason; only a node that has not failed hands over its leadership.
+    /// Shuts the node down. `result` is the reason; only a node that has not failed hands over its
+    /// leadership.
     async fn stop(self, result: Result<(), RunError>) -> Result<(), RunError> {
         self.readiness.stop();
         let timeout = if result.is_ok() {
@@ -245,8 +247,8 @@ fn warn_about_plain_text(config: &Config) {
 
 fn replica_options(config: &Config) -> ReplicaOptions {
     let mut options = ReplicaOptions::new(config.cluster.clone(), config.node, config.address().to_owned());
-    // A node that has lost its disk must not vote or acknowledge as if it were new, so an empty node refuses Raft messages until the
-    // bootstrap admits it.
+    // A node that has lost its disk must not vote or acknowledge as if it were new, so an empty node refuses
+    // Raft messages until the bootstrap admits it.
     options.answer_when_new = false;
     options.peers.clone_from(&config.peers);
     options.heartbeat_ms = config.raft.heartbeat_ms;

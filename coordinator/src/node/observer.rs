@@ -1,4 +1,5 @@
-//! Keeps the gauges of a node, the health of its participants and its list of revoked certificates up to date.
+//! Keeps the gauges of a node, the health of its participants and its list of revoked certificates up to
+//! date.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use unanimo_core::Timestamp;
-use unanimo_proto::transport::{Clock, Credentials};
+use unanimo_transport::{Clock, Credentials};
 
 use crate::driver::Driver;
 use crate::metrics::{
@@ -18,8 +19,8 @@ use crate::raft::{Leader, NodeId, Replica, ReplicaStatus};
 /// The longest time between two updates. Collectors scrape less often.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Updates the gauges, the participants' health and the revoked certificates at each change of the leader and once a second, until the node
-/// ends.
+/// Updates the gauges, the participants' health and the revoked certificates at each change of the leader and
+/// once a second, until the node ends.
 pub(super) async fn observe(
     replica: Replica,
     driver: Driver,

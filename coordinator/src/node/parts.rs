@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use unanimo_journal::{Disk, Options as JournalOptions, RealDisk};
-use unanimo_proto::transport::{Clock, Connector, Credentials, SystemClock};
 use unanimo_table::{PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
+use unanimo_transport::{Clock, Connector, Credentials, SystemClock};
 
 use super::RunError;
 use crate::config::data_folder::{LOG, SNAPSHOTS, TABLE};
@@ -49,8 +49,9 @@ impl Parts {
         // Opened first, because the table's lock keeps a second process out of the whole folder.
         let opened = SledTable::open(config.data.join(TABLE), SledOptions::new("packed decision"))?;
         let sled = Arc::new(opened.table);
-        // Applying an entry changes only memory, which is safe because the log is replayed after a crash. Transactions arrive in id order,
-        // so packing their records into blocks saves writes. Idempotency keys arrive in random order, so each rewrites a block.
+        // Applying an entry changes only memory, which is safe because the log is replayed after a crash.
+        // Transactions arrive in id order, so packing their records into blocks saves writes. Idempotency
+        // keys arrive in random order, so each rewrites a block.
         let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(sled.clone())));
         let table = Arc::new(table);
         writer.spawn().map_err(StartError::Thread)?;

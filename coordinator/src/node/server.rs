@@ -12,10 +12,10 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::server::Connected;
 use tonic_health::pb::health_server::HealthServer;
 use unanimo_proto::internal::raft_server::RaftServer;
-use unanimo_proto::transport::{Keepalive, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::admin_server::AdminServer;
 use unanimo_proto::v1::coordinator_server::CoordinatorServer;
-use unanimo_proto::with_reflection;
+use unanimo_transport::with_reflection;
+use unanimo_transport::{Keepalive, MAX_MESSAGE_BYTES};
 
 use super::{Parts, RunError};
 use crate::cluster::{ClusterNodes, LocalNode};

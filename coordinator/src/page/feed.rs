@@ -8,7 +8,7 @@ use hyper::body::Bytes;
 use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
 
 use super::decision_history::DecisionHistory;
 use crate::commands::{ClusterOperator, ParticipantCache};
@@ -71,8 +71,8 @@ impl Feed {
     async fn collect(&self, collected: &mut CollectedStatus) -> Result<Bytes, String> {
         let mut nodes = std::mem::take(&mut collected.answering);
         if !std::mem::take(&mut collected.has_leader) {
-            // Without a leader, also queries the configured nodes (another cluster may have replaced the displayed one) and all known nodes
-            // (the configured ones may have been removed).
+            // Without a leader, also queries the configured nodes (another cluster may have replaced the
+            // displayed one) and all known nodes (the configured ones may have been removed).
             for node in collected.known.iter().chain(&self.nodes) {
                 if !nodes.contains(node) {
                     nodes.push(node.clone());

@@ -8,7 +8,7 @@ use hyper::Request;
 use hyper::body::Incoming;
 use thiserror::Error;
 use tokio::net::TcpListener;
-use unanimo_proto::transport::{Acceptor, Connection, Connector};
+use unanimo_transport::{Acceptor, Connection, Connector};
 
 use super::{Page, not_found};
 use crate::process::serve_request;
@@ -20,7 +20,8 @@ const MAX_CONNECTIONS: usize = 64;
 pub struct LocalPage {
     listener: TcpListener,
     address: SocketAddr,
-    /// The prefix of all paths, which other users of this machine and other sites in the browser cannot guess.
+    /// The prefix of all paths, which other users of this machine and other sites in the browser cannot
+    /// guess.
     secret: String,
     page: Arc<Page>,
 }

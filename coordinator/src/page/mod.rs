@@ -1,8 +1,10 @@
-//! The page that shows a cluster in a browser: one document with its styles and its script, and the data that it asks for.
+//! The page that shows a cluster in a browser: one document with its styles and its script, and the data that
+//! it asks for.
 //!
-//! The page has the same access control as the operator commands. Every [node](NodePage) serves it to operators beside its gRPC services,
-//! and checks the certificate of the browser. With [`unanimo page`](LocalPage) the browser needs none: the command queries the nodes with
-//! its own certificate, and serves the page on loopback at an address that others cannot guess. The metrics port does not authenticate
+//! The page has the same access control as the operator commands. Every [node](NodePage) serves it to
+//! operators beside its gRPC services, and checks the certificate of the browser. With [`unanimo
+//! page`](LocalPage) the browser needs none: the command queries the nodes with its own certificate, and
+//! serves the page on loopback at an address that others cannot guess. The metrics port does not authenticate
 //! callers, so it does not serve the page.
 
 mod decision_history;
@@ -18,7 +20,7 @@ use http::header::{
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
 
 use feed::Feed;
 pub use local_page::{LocalPage, PageError};

@@ -10,7 +10,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Bytes;
 use tower::Service;
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
 
 use super::{Page, TEXT, response};
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nix::sys::statvfs::statvfs;
 use unanimo_journal::DiskExecutor;
 
-/// The free space on the disk of a folder, as of the last read. All reads but the first run in the background, because an unreachable
-/// network disk blocks them.
+/// The free space on the disk of a folder, as of the last read. All reads but the first run in the
+/// background, because an unreachable network disk blocks them.
 #[derive(Clone)]
 pub(crate) struct DiskSpaceReader {
     disk: Arc<Disk>,

@@ -10,11 +10,12 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
-use unanimo_proto::transport::Connection;
+use unanimo_transport::Connection;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves one HTTP request. Collectors, probes and pages call every few seconds, which does not justify a persistent connection.
+/// Serves one HTTP request. Collectors, probes and pages call every few seconds, which does not justify a
+/// persistent connection.
 pub(crate) async fn serve_request<F>(connection: Connection, respond: impl Fn(Request<Incoming>) -> F)
 where
     F: Future<Output = Response<Full<Bytes>>>,

@@ -1,7 +1,8 @@
 //! Writes the log to standard error through a bounded queue and a thread of its own.
 //!
-//! Logging neither fails nor blocks, even if standard error is on a full disk, a closed pipe, or a full pipe that is not read: lines that
-//! cannot be written are dropped, and lines that overflow the queue are dropped and counted. `eprintln!` would panic or block.
+//! Logging neither fails nor blocks, even if standard error is on a full disk, a closed pipe, or a full pipe
+//! that is not read: lines that cannot be written are dropped, and lines that overflow the queue are dropped
+//! and counted. `eprintln!` would panic or block.
 //!
 //! Queued lines are lost if the process is killed.
 
@@ -20,7 +21,8 @@ use std::time::{Duration, Instant};
 use tracing_subscriber::fmt::MakeWriter;
 use unanimo_core::mutants::{self, Mutant};
 
-/// The default filter. openraft repeats its warnings dozens of times a second; the coordinator logs the relevant ones itself, once.
+/// The default filter. openraft repeats its warnings dozens of times a second; the coordinator logs the
+/// relevant ones itself, once.
 pub const LOG_FILTER: &str = "info,openraft=error";
 
 /// The capacity of the queue. Further lines are dropped.
@@ -30,7 +32,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry interval of the flush while the queue is full.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The log of this process. `main` holds it until exit, because dropping it flushes the queue (for a second at most).
+/// The log of this process. `main` holds it until exit, because dropping it flushes the queue (for a second
+/// at most).
 ///
 /// ```no_run
 /// let log = unanimo_coordinator::LogOutput::open();
@@ -84,8 +87,8 @@ impl LogOutput {
         self.lines.clone()
     }
 
-    /// Writes the reason why the process ends, as the last line of the log. Threads of libraries may still log until the process has
-    /// ended; their lines are discarded.
+    /// Writes the reason why the process ends, as the last line of the log. Threads of libraries may still
+    /// log until the process has ended; their lines are discarded.
     pub fn end_with(self, reason: impl Display) {
         let line = QueueEntry::LastLine(format!("{reason}\n").into_bytes());
         self.enqueue(line, Instant::now() + FLUSH_TIMEOUT);

@@ -20,8 +20,8 @@ pub enum LogFormat {
 
 /// Installs the log subscriber (possible only once per process). `writer` has to write to standard error.
 ///
-/// The filter is `RUST_LOG`, or `default` if that is empty or missing. Only terminals get colours, and `NO_COLOR` turns
-/// them off.
+/// The filter is `RUST_LOG`, or `default` if that is empty or missing. Only terminals get colours, and
+/// `NO_COLOR` turns them off.
 pub fn log_to<W>(writer: W, format: LogFormat, default: &str)
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,

@@ -7,7 +7,8 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{self, SpanData};
 
-/// Logs when the collector stops accepting spans, and when it recovers. The exporter itself would log each failed batch.
+/// Logs when the collector stops accepting spans, and when it recovers. The exporter itself would log each
+/// failed batch.
 #[derive(Debug)]
 pub(super) struct ReportingExporter {
     exporter: SpanExporter,

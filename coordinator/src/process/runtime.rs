@@ -6,10 +6,11 @@ use std::thread::available_parallelism;
 
 use tokio::runtime::{Builder, Runtime};
 
-/// The runtime for a process that runs a node: one worker for every two processors, or `TOKIO_WORKER_THREADS`.
+/// The runtime for a process that runs a node: one worker for every two processors, or
+/// `TOKIO_WORKER_THREADS`.
 ///
-/// The other processors run the threads that write the log and the table. A transaction is many short tasks, and waking a
-/// sleeping worker for each costs more than queueing them on a busy one.
+/// The other processors run the threads that write the log and the table. A transaction is many short tasks,
+/// and waking a sleeping worker for each costs more than queueing them on a busy one.
 ///
 /// # Errors
 ///

@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::future::select_all;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// For commands that run in a terminal: completes at the first SIGTERM, SIGINT (Ctrl-C) or SIGHUP (the terminal is closed), to start a
-/// graceful shutdown. A second signal kills the process. The handlers are installed by the call, not by the first poll.
+/// For commands that run in a terminal: completes at the first SIGTERM, SIGINT (Ctrl-C) or SIGHUP (the
+/// terminal is closed), to start a graceful shutdown. A second signal kills the process. The handlers are
+/// installed by the call, not by the first poll.
 ///
 /// An ignored SIGHUP, as under `nohup`, stays ignored.
 ///
@@ -23,7 +24,8 @@ pub fn until_terminated() -> io::Result<impl Future<Output = ()> + Send + 'stati
     until_any(kinds)
 }
 
-/// For servers: as [`until_terminated`], but SIGHUP requests a reload, as `systemctl reload` and logrotate expect.
+/// For servers: as [`until_terminated`], but SIGHUP requests a reload, as `systemctl reload` and logrotate
+/// expect.
 ///
 /// # Errors
 ///
@@ -50,7 +52,8 @@ fn until_any(kinds: Vec<SignalKind>) -> io::Result<impl Future<Output = ()> + Se
     let is_stopping = Arc::new(AtomicBool::new(false));
     let mut signals = Vec::with_capacity(kinds.len());
     for kind in kinds {
-        // The signal handler itself kills the process at the second signal, which works even while all workers are blocked.
+        // The signal handler itself kills the process at the second signal, which works even while all
+        // workers are blocked.
         signal_hook::flag::register_conditional_default(kind.as_raw_value(), Arc::clone(&is_stopping))?;
         signals.push(signal(kind)?);
     }
@@ -62,8 +65,8 @@ fn until_any(kinds: Vec<SignalKind>) -> io::Result<impl Future<Output = ()> + Se
     })
 }
 
-/// Whether this process was started with SIGHUP ignored. Installing a handler would override that. Also true if the signal mask cannot be
-/// read.
+/// Whether this process was started with SIGHUP ignored. Installing a handler would override that. Also true
+/// if the signal mask cannot be read.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -1,7 +1,7 @@
 //! Exports the spans of this process by OTLP over gRPC, configured by the standard environment variables.
 //!
-//! Spans wait in a bounded queue. They are dropped if the queue is full or the collector refuses them, so the export never delays a
-//! transaction.
+//! Spans wait in a bounded queue. They are dropped if the queue is full or the collector refuses them, so the
+//! export never delays a transaction.
 
 use std::env;
 
@@ -18,8 +18,8 @@ const ENDPOINTS: [&str; 2] = [
 #[cfg(feature = "otlp")]
 const FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// The export of this process's spans. Dropping it sends the remaining spans, for five seconds at most, so `main` keeps it until the node
-/// has stopped.
+/// The export of this process's spans. Dropping it sends the remaining spans, for five seconds at most, so
+/// `main` keeps it until the node has stopped.
 #[derive(Debug, Default)]
 pub struct SpanExport {
     /// None if the environment names no collector.
@@ -28,8 +28,8 @@ pub struct SpanExport {
 }
 
 impl SpanExport {
-    /// Starts the export if the environment names a collector. To be called in a runtime with several threads: dropping the export blocks
-    /// one thread, while another sends the remaining spans.
+    /// Starts the export if the environment names a collector. To be called in a runtime with several
+    /// threads: dropping the export blocks one thread, while another sends the remaining spans.
     pub fn start() -> Self {
         let mut endpoints = ENDPOINTS.iter().filter_map(env::var_os);
         match endpoints.any(|endpoint| !endpoint.is_empty()) {

@@ -1,4 +1,5 @@
-//! Detects that this node's address differs from the one in the membership, and finds the addresses of the other voters.
+//! Detects that this node's address differs from the one in the membership, and finds the addresses of the
+//! other voters.
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
@@ -14,14 +15,14 @@ use super::types::NodeId;
 pub(crate) struct AddressMismatch {
     pub(crate) listed: String,
     pub(crate) this_node_leads: bool,
-    /// Addresses of the other voters, the leader's first. All are listed, because a new leader calls this node at its old address, so this
-    /// node may not know the leader.
+    /// Addresses of the other voters, the leader's first. All are listed, because a new leader calls this
+    /// node at its old address, so this node may not know the leader.
     pub(crate) others: Vec<String>,
 }
 
 impl Replica {
-    /// Waits until the membership lists this node at another address. Returns once a leader is known, or after an election
-    /// timeout without one.
+    /// Waits until the membership lists this node at another address. Returns once a leader is known, or
+    /// after an election timeout without one.
     pub(crate) async fn until_address_mismatch(&self) -> AddressMismatch {
         let mut metrics = self.shared.raft.server_metrics();
         let deadline = Instant::now() + self.election_timeout();
@@ -48,7 +49,8 @@ impl Replica {
         self.shared.network.addresses().set_stale_copy(reason);
     }
 
-    /// Waits until this node has to stop because it runs on a copy of a member's data folder. Returns the reason.
+    /// Waits until this node has to stop because it runs on a copy of a member's data folder. Returns the
+    /// reason.
     pub(crate) async fn until_stale_copy(&self) -> String {
         self.shared.network.addresses().until_stale_copy().await
     }

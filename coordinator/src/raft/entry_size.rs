@@ -1,4 +1,5 @@
-//! The size limit of log entries. An entry has to fit into a message, and its changes into one atomic batch of the table.
+//! The size limit of log entries. An entry has to fit into a message, and its changes into one atomic batch
+//! of the table.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +11,23 @@ use unanimo_table::MAX_BATCH_BYTES;
 use super::error::ProposeError;
 use super::table::layout::{KEY_BYTES, RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES};
 
-/// Maximum size of one entry, and of all entries in one message. Half the message limit leaves ample room for the other fields.
-pub(super) const MAX_APPEND_BYTES: usize = unanimo_proto::transport::MAX_MESSAGE_BYTES / 2;
+/// Maximum size of one entry, and of all entries in one message. Half the message limit leaves ample room for
+/// the other fields.
+pub(super) const MAX_APPEND_BYTES: usize = unanimo_transport::MAX_MESSAGE_BYTES / 2;
 /// Entries are applied in one batch until their changes exceed this.
 pub(super) const SHARED_BATCH_BYTES: usize = 1024 * 1024;
-/// Maximum size of one entry's changes to the table. Leaves room for the earlier entries of a shared batch, and for the applied position.
+/// Maximum size of one entry's changes to the table. Leaves room for the earlier entries of a shared batch,
+/// and for the applied position.
 const MAX_CHANGED_BYTES: usize = MAX_BATCH_BYTES - SHARED_BATCH_BYTES - 64 * 1024;
 /// Maximum size of a command, whose record has to fit into one value of the table.
 const MAX_COMMAND_BYTES: usize = 48 * 1024;
-/// Maximum number of acknowledged transactions whose records are looked up. It bounds the reads, which block a worker thread, and the time
-/// to apply an entry. Beyond it, records count with their maximum size, so the proposer splits the batch.
+/// Maximum number of acknowledged transactions whose records are looked up. It bounds the reads, which block
+/// a worker thread, and the time to apply an entry. Beyond it, records count with their maximum size, so the
+/// proposer splits the batch.
 const MAX_RECORD_LOOKUPS: usize = 1024;
 
-/// Refuses commands that do not fit into one entry. `encoded` is their size in the log. `registration_bytes` and `record_bytes` look up
-/// sizes in the table, and are called only if the maximum sizes do not fit.
+/// Refuses commands that do not fit into one entry. `encoded` is their size in the log. `registration_bytes`
+/// and `record_bytes` look up sizes in the table, and are called only if the maximum sizes do not fit.
 pub(super) fn check(
     commands: &[Command],
     encoded: usize,

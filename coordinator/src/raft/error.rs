@@ -35,8 +35,8 @@ pub enum StartError {
     /// The log of a restored node cannot be written.
     #[error("the raft log cannot be written: {0}")]
     LogWrite(#[source] std::io::Error),
-    /// The log is older than the decision table or the snapshot: it is an earlier copy, or a restore was interrupted before it wrote the
-    /// Raft vote.
+    /// The log is older than the decision table or the snapshot: it is an earlier copy, or a restore was
+    /// interrupted before it wrote the Raft vote.
     #[error(
         "the raft log is older than the decision table: its last vote is of term {vote_term}, but entry {index} of term {entry_term} is \
          applied. If `unanimo restore` or `recover` was interrupted here, empty the data folder and repeat the command. Otherwise the log \
@@ -111,7 +111,8 @@ impl From<ReadTableError> for StartError {
     }
 }
 
-/// Why a proposal or a read barrier failed. `NotLeader`, `Busy` and `TooLarge` are definite: nothing was proposed.
+/// Why a proposal or a read barrier failed. `NotLeader`, `Busy` and `TooLarge` are definite: nothing was
+/// proposed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum ProposeError {
     #[error("this node is not the leader{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} is", leader.node)))]
@@ -121,7 +122,8 @@ pub(crate) enum ProposeError {
     Busy,
     #[error("{bytes} bytes of commands exceed the entry limit of {limit} bytes")]
     TooLarge { bytes: usize, limit: usize },
-    /// The commands may have been applied, or may be later, or never. The table shows the outcome after a read barrier.
+    /// The commands may have been applied, or may be later, or never. The table shows the outcome after a
+    /// read barrier.
     #[error("outcome unknown: the commands may have been applied, or may be later")]
     Unknown,
     /// The replica has stopped. The outcome is unknown.

@@ -1,4 +1,5 @@
-//! Fail-stop of a replica: the first storage error or panic is latched and reported to the process, which has to exit (R10).
+//! Fail-stop of a replica: the first storage error or panic is latched and reported to the process, which has
+//! to exit (R10).
 
 use std::any::Any;
 use std::fmt::Display;

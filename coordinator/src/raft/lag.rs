@@ -1,4 +1,5 @@
-//! This node's replication lag. Supplies the clock and the applied index to [`ReplicationLag`], which has the rules.
+//! This node's replication lag. Supplies the clock and the applied index to [`ReplicationLag`], which has the
+//! rules.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

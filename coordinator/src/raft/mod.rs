@@ -1,8 +1,8 @@
 //! The replicated decision table: Raft and the table that it feeds.
 //!
-//! A [`Replica`] is one node's copy. [`Replica::propose`] orders commands, makes them durable on a majority and applies
-//! them on every node in the same order. That is the commit point (R2); the table never changes the first decision of a
-//! transaction (R1).
+//! A [`Replica`] is one node's copy. [`Replica::propose`] orders commands, makes them durable on a majority
+//! and applies them on every node in the same order. That is the commit point (R2); the table never changes
+//! the first decision of a transaction (R1).
 //!
 //! ```text
 //! propose ──> openraft ──> log ──────────> journal              synced before it is acknowledged
@@ -13,19 +13,20 @@
 //! Promises:
 //!
 //! * A command that `propose` has confirmed survives any crash, as long as a majority keeps its disks.
-//! * Only [`ProposeError::NotLeader`], [`ProposeError::Busy`] and [`ProposeError::TooLarge`] are definite. After any other
-//!   error the commands may have been applied, or may still be.
-//! * A leader never resumes its term after a restart, because it could assign the same log index to two entries. `raft_config` refuses
-//!   such a configuration.
-//! * A table that is lost or stale is rebuilt from the snapshot and the log. If they do not cover it, the node refuses to
-//!   start.
-//! * The first failed write, and a panic in a task that the node needs, stop the replica ([`Replica::failed`]). No write is
-//!   retried (R10).
+//! * Only [`ProposeError::NotLeader`], [`ProposeError::Busy`] and [`ProposeError::TooLarge`] are definite.
+//!   After any other error the commands may have been applied, or may still be.
+//! * A leader never resumes its term after a restart, because it could assign the same log index to two
+//!   entries. `raft_config` refuses such a configuration.
+//! * A table that is lost or stale is rebuilt from the snapshot and the log. If they do not cover it, the
+//!   node refuses to start.
+//! * The first failed write, and a panic in a task that the node needs, stop the replica
+//!   ([`Replica::failed`]). No write is retried (R10).
 //!
-//! openraft's types stay inside this module. Neither messages nor files depend on their layout: see `adapter::convert`.
+//! openraft's types stay inside this module. Neither messages nor files depend on their layout: see
+//! `adapter::convert`.
 //!
-//! Left out: this module does not detect a node that was wiped and returns under its old id. The id of a voter must not be reused;
-//! [`Replica::add_node`] refuses the ids of removed voters.
+//! Left out: this module does not detect a node that was wiped and returns under its old id. The id of a
+//! voter must not be reused; [`Replica::add_node`] refuses the ids of removed voters.
 
 mod adapter;
 mod address_change;

@@ -19,8 +19,8 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         election_timeout_max: options.election_max_ms,
         install_snapshot_timeout: options.snapshot_timeout_ms,
         max_payload_entries: ENTRIES_PER_MESSAGE,
-        // Followers that lack purged entries get a snapshot. The threshold is the snapshot interval plus the retained entries, so a
-        // follower that has just installed a snapshot lags by less.
+        // Followers that lack purged entries get a snapshot. The threshold is the snapshot interval plus the
+        // retained entries, so a follower that has just installed a snapshot lags by less.
         replication_lag_threshold: options
             .snapshot_every_entries
             .saturating_add(options.keep_entries),
@@ -31,7 +31,8 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         api_batch_linger_ms: 0,
         // A node that was paused or cut off must not depose a healthy leader with its higher term.
         enable_pre_vote: Some(!mutants::is_on(Mutant::M28)),
-        // Off, because a leader that resumes its term after a restart could assign a log id twice: see `check`.
+        // Off, because a leader that resumes its term after a restart could assign a log id twice: see
+        // `check`.
         enable_leader_restore: Some(mutants::is_on(Mutant::F1)),
         // A node that lost its log must not return under its old id.
         allow_log_reversion: Some(false),
@@ -47,9 +48,9 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
 
 /// Refuses a configuration that loses decisions or disturbs the cluster.
 ///
-/// A leader that resumes its term after a restart may have sent entries that it had not synced. It would reuse their log ids for new
-/// entries. Followers that have the old entries would acknowledge the new ones without storing them: logs and tables diverge, and an
-/// acknowledged decision exists on one node only.
+/// A leader that resumes its term after a restart may have sent entries that it had not synced. It would
+/// reuse their log ids for new entries. Followers that have the old entries would acknowledge the new ones
+/// without storing them: logs and tables diverge, and an acknowledged decision exists on one node only.
 fn check(config: &Config) -> Result<(), StartError> {
     let refuse = |reason: &str| {
         Err(StartError::Options {

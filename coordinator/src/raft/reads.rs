@@ -53,7 +53,8 @@ impl Replica {
         self.shared.storage.lists().is_revoked(serial)
     }
 
-    /// Reads the audit trail, newest entry last. Runs in the background, because a scan may wait for a write-back of the memtable.
+    /// Reads the audit trail, newest entry last. Runs in the background, because a scan may wait for a
+    /// write-back of the memtable.
     pub(crate) async fn audit_trail_async(&self) -> std::io::Result<Vec<AuditEntry>> {
         let replica = self.clone();
         let read = move || replica.shared.storage.read(layout::audit_trail);
@@ -82,7 +83,8 @@ impl Replica {
         self.shared.storage.read(|table| layout::binding(table, slot))
     }
 
-    /// Finds keys to release among the first `limit` idempotency keys of closed transactions after `after`. None at the end.
+    /// Finds keys to release among the first `limit` idempotency keys of closed transactions after `after`.
+    /// None at the end.
     pub(crate) fn scan_expired_keys(
         &self,
         after: Option<Vec<u8>>,
@@ -114,7 +116,8 @@ impl Replica {
         Ok(blocking::run(self.shared.background, count).await??)
     }
 
-    /// Scans up to `limit` decided transactions after `after` and filters them, without blocking the calling task. None at the end.
+    /// Scans up to `limit` decided transactions after `after` and filters them, without blocking the calling
+    /// task. None at the end.
     pub(crate) async fn scan_decided_async(
         &self,
         after: Option<TransactionId>,
@@ -139,7 +142,8 @@ impl Replica {
         Ok(blocking::run(self.shared.background, move || replica.unended(after, limit)).await??)
     }
 
-    /// The first `limit` transactions after `after` that are decided and not acknowledged by all members, by id.
+    /// The first `limit` transactions after `after` that are decided and not acknowledged by all members, by
+    /// id.
     pub(crate) fn unended(
         &self,
         after: Option<TransactionId>,
@@ -149,7 +153,8 @@ impl Replica {
         let mut from = after.map_or(UNENDED.0.to_vec(), |after| successor(&layout::unended_key(after)));
         let mut found = Vec::new();
         self.shared.storage.read(|table| {
-            // Callers treat an empty page as the last one. So the scan continues if all transactions of a page have ended meanwhile.
+            // Callers treat an empty page as the last one. So the scan continues if all transactions of a
+            // page have ended meanwhile.
             while found.is_empty() {
                 let page = table.scan(&from, Some(UNENDED.1), limit)?;
                 let Some((last, _)) = page.last() else { break };

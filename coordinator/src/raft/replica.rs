@@ -41,8 +41,9 @@ const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A handle to this node's replica of the decision table. Clones share one replica.
 ///
-/// Reads are local and see only the entries that this node has applied. A record that is found is valid on every node, because decisions
-/// never change. The absence of a record is conclusive only after a [`read_barrier`](Self::read_barrier).
+/// Reads are local and see only the entries that this node has applied. A record that is found is valid on
+/// every node, because decisions never change. The absence of a record is conclusive only after a
+/// [`read_barrier`](Self::read_barrier).
 #[derive(Clone)]
 pub(crate) struct Replica {
     pub(super) shared: Arc<ReplicaState>,
@@ -56,7 +57,8 @@ pub(super) struct ReplicaState {
     pub(super) leadership: watch::Sender<Leadership>,
     /// Serialises membership changes.
     pub(super) membership_lock: Arc<tokio::sync::Mutex<()>>,
-    /// Read-locked by proposals and membership changes in flight. A leadership transfer takes the write lock to drain them.
+    /// Read-locked by proposals and membership changes in flight. A leadership transfer takes the write lock
+    /// to drain them.
     pub(super) proposal_lock: tokio::sync::RwLock<()>,
     pub(super) background: DiskExecutor,
     writer: Mutex<Option<RunningWriter>>,
@@ -68,8 +70,8 @@ pub(super) struct ReplicaState {
 }
 
 impl Replica {
-    /// Starts the replica from its storage, and returns it with the service for other nodes. A table that lost data is rebuilt
-    /// before this returns.
+    /// Starts the replica from its storage, and returns it with the service for other nodes. A table that
+    /// lost data is rebuilt before this returns.
     ///
     /// # Errors
     ///
@@ -168,9 +170,9 @@ impl Replica {
         self.shared.used_before || self.shared.storage.log().is_used()
     }
 
-    /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `write_marker` runs before the first vote or
-    /// acknowledgement, and durably records outside of the log that the node has taken part in a cluster. No effect on a node that was part
-    /// of a cluster.
+    /// Lets a new node answer other nodes, once the bootstrap has ruled out lost data. `write_marker` runs
+    /// before the first vote or acknowledgement, and durably records outside of the log that the node has
+    /// taken part in a cluster. No effect on a node that was part of a cluster.
     pub(crate) fn admit(&self, write_marker: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
         self.shared.rejoin_guard.admit(Box::new(write_marker));
     }
@@ -195,7 +197,8 @@ impl Replica {
         applied.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Runs [`entry_size::check`] with the sizes in the table. After a failed read, which fails the replica, it assumes the maximum.
+    /// Runs [`entry_size::check`] with the sizes in the table. After a failed read, which fails the replica,
+    /// it assumes the maximum.
     fn check_size(&self, commands: &[Command], encoded: usize) -> Result<(), ProposeError> {
         let storage = &self.shared.storage;
         let of_registration = |participant: &_| match storage.registration(participant) {
@@ -210,8 +213,9 @@ impl Replica {
         entry_size::check(commands, encoded, of_registration, of_record)
     }
 
-    /// Applies a command and waits for its outcome without a timeout. After an error, either nothing was proposed, or the outcome can be
-    /// read at the next leader after its [`read_barrier`](Self::read_barrier).
+    /// Applies a command and waits for its outcome without a timeout. After an error, either nothing was
+    /// proposed, or the outcome can be read at the next leader after its
+    /// [`read_barrier`](Self::read_barrier).
     pub(crate) async fn propose_until_known(
         &self,
         command: Command,
@@ -235,7 +239,8 @@ impl Replica {
         }
     }
 
-    /// Waits until this node has confirmed its leadership with a majority, and has applied everything committed before the call.
+    /// Waits until this node has confirmed its leadership with a majority, and has applied everything
+    /// committed before the call.
     ///
     /// # Errors
     ///
@@ -254,7 +259,8 @@ impl Replica {
         }
     }
 
-    /// Confirms that this node still leads in `term`, so that the followers' acknowledgements from that term are still valid.
+    /// Confirms that this node still leads in `term`, so that the followers' acknowledgements from that term
+    /// are still valid.
     ///
     /// # Errors
     ///
@@ -271,8 +277,8 @@ impl Replica {
         self.shared.leadership.subscribe()
     }
 
-    /// Whether this node leads, or has received a message from its leader within two election timeouts. In contrast,
-    /// [`leadership`](Self::leadership) keeps naming a dead leader until another is elected.
+    /// Whether this node leads, or has received a message from its leader within two election timeouts. In
+    /// contrast, [`leadership`](Self::leadership) keeps naming a dead leader until another is elected.
     pub(crate) fn has_live_leader(&self) -> bool {
         let silence = Duration::from_millis(2 * self.shared.options.election_max_ms);
         let leadership = self.shared.leadership.borrow();
@@ -292,7 +298,8 @@ impl Replica {
     pub(crate) async fn take_snapshot(&self) -> Result<(), ProposeError> {
         let applied = self.metrics().last_applied;
         let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
-        // openraft ignores a trigger while it builds a snapshot, and that snapshot may lack entries that are applied by now.
+        // openraft ignores a trigger while it builds a snapshot, and that snapshot may lack entries that are
+        // applied by now.
         loop {
             let newest = self.metrics().snapshot;
             if newest >= applied {
@@ -396,7 +403,8 @@ impl std::fmt::Debug for Replica {
     }
 }
 
-/// Warns if the membership lists this node at another address, because other nodes try the listed address first.
+/// Warns if the membership lists this node at another address, because other nodes try the listed address
+/// first.
 async fn warn_of_other_address(raft: &Raft, options: &ReplicaOptions) {
     // The metrics have no members until openraft's task has run.
     let membership = raft.with_raft_state(|state| Arc::clone(state.membership_state.effective()));

@@ -1,10 +1,12 @@
 //! The decision table as Raft's state machine.
 //!
-//! The changes of an entry and the applied position are written in one atomic batch. So a crash leaves the table at an entry boundary, and
-//! openraft applies the log from there. [`entry_size`](super::entry_size) ensures that each entry fits into one batch.
+//! The changes of an entry and the applied position are written in one atomic batch. So a crash leaves the
+//! table at an entry boundary, and openraft applies the log from there. [`entry_size`](super::entry_size)
+//! ensures that each entry fits into one batch.
 //!
-//! A snapshot is consistent even if entries are applied while it is written: see [`read_view`](super::table::read_view). It holds decision
-//! records, horizon, idempotency keys, registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
+//! A snapshot is consistent even if entries are applied while it is written: see
+//! [`read_view`](super::table::read_view). It holds decision records, horizon, idempotency keys,
+//! registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,8 +20,8 @@ use unanimo_core::table::{Change, Command, CommandResult, RegistryEntry, Setting
 use unanimo_core::{AbortReason, Decision, Members, ParticipantId};
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::storage::decode_commands;
-use unanimo_proto::transport::{Clock as _, SystemClock};
 use unanimo_table::Table;
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::adapter::type_config::{
     Commands, Entry, LogId, Outcome, SnapshotMeta, StoredMembership, TypeConfig,
@@ -65,8 +67,8 @@ struct StateMachineState {
 }
 
 impl StateMachine {
-    /// Resumes from the table. If the installation of a snapshot was interrupted, the table is emptied, and openraft installs the
-    /// snapshot again.
+    /// Resumes from the table. If the installation of a snapshot was interrupted, the table is emptied, and
+    /// openraft installs the snapshot again.
     pub(super) fn open(
         table: Arc<dyn Table>,
         snapshots: Arc<SnapshotStore>,
@@ -266,7 +268,8 @@ impl<'a> ApplyBatch<'a> {
     }
 }
 
-/// Returns the command unchanged, because applying it must not depend on the clock of the node. Mutant M24 breaks this rule.
+/// Returns the command unchanged, because applying it must not depend on the clock of the node. Mutant M24
+/// breaks this rule.
 fn apply_clock_mutant(mut command: Command) -> Command {
     if mutants::is_on(Mutant::M24)
         && let Command::Decide(proposal) = &mut command

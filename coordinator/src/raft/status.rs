@@ -28,7 +28,8 @@ fn leader(metrics: &Metrics) -> Option<Leader> {
     })
 }
 
-/// Time since a majority last confirmed this leader; none if there was no confirmation, or this node is not the leader.
+/// Time since a majority last confirmed this leader; none if there was no confirmation, or this node is not
+/// the leader.
 pub(super) fn since_quorum(metrics: &Metrics) -> Option<Duration> {
     if !leads(metrics) || metrics.running_state.is_err() {
         return None;

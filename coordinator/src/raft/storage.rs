@@ -37,7 +37,8 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    /// Opens log, table and snapshots; blocks on the disk. Log records become durable only once the writer runs.
+    /// Opens log, table and snapshots; blocks on the disk. Log records become durable only once the writer
+    /// runs.
     pub(super) fn open(options: &ReplicaOptions, parts: ReplicaParts) -> Result<(Self, Writer), StartError> {
         check_limits(&parts)?;
         let failure = NodeFailure::new();
@@ -78,7 +79,8 @@ impl Storage {
         Ok((storage, writer))
     }
 
-    /// Starts openraft, which installs the snapshot if the table is behind it, and then applies the rest of the log.
+    /// Starts openraft, which installs the snapshot if the table is behind it, and then applies the rest of
+    /// the log.
     pub(super) async fn resume(
         &self,
         config: Config,
@@ -106,8 +108,8 @@ impl Storage {
                 ),
             });
         }
-        // A node saves the leader's vote before it accepts that leader's entries. So if the saved vote has an earlier term than an applied
-        // entry, the log is a stale copy that lacks later votes.
+        // A node saves the leader's vote before it accepts that leader's entries. So if the saved vote has an
+        // earlier term than an applied entry, the log is a stale copy that lacks later votes.
         let reached = applied.max(self.snapshots.last_log_id());
         if let Some(reached) = reached {
             let (entry_term, vote_term) = (
@@ -130,8 +132,8 @@ impl Storage {
                 purged: purged.index,
             });
         }
-        // The table may reach the disk before the log. openraft then resumes the log after the table's position and treats the
-        // entries before it as purged, so a snapshot has to cover them.
+        // The table may reach the disk before the log. openraft then resumes the log after the table's
+        // position and treats the entries before it as purged, so a snapshot has to cover them.
         if applied > last {
             tracing::info!(
                 ?applied,
@@ -185,8 +187,8 @@ impl Storage {
         found.inspect_err(|error| self.failure.report(error))
     }
 
-    /// Reads the table. An error fails the replica (R10), because on an idle node a read may be the only operation that notices a failed
-    /// table.
+    /// Reads the table. An error fails the replica (R10), because on an idle node a read may be the only
+    /// operation that notices a failed table.
     pub(super) fn read<T>(
         &self,
         read: impl FnOnce(&dyn Table) -> Result<T, ReadTableError>,

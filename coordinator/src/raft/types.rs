@@ -1,4 +1,5 @@
-//! Options and status of a replica, as the rest of the coordinator sees them. No type of openraft appears here.
+//! Options and status of a replica, as the rest of the coordinator sees them. No type of openraft appears
+//! here.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,10 +8,11 @@ use std::time::Duration;
 
 use unanimo_core::ClusterId;
 use unanimo_journal::{Disk, DiskExecutor, Options as JournalOptions};
-use unanimo_proto::transport::Connector;
 use unanimo_table::Table;
+use unanimo_transport::Connector;
 
-/// The number of a coordinator node. A voter's number is never reused, not even by the same node after it lost its data.
+/// The number of a coordinator node. A voter's number is never reused, not even by the same node after it
+/// lost its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
@@ -52,23 +54,25 @@ pub(crate) struct ReplicaOptions {
     pub(crate) heartbeat_ms: u64,
     /// Shortest election timeout. Default 300.
     pub(crate) election_min_ms: u64,
-    /// Longest election timeout. A silent leader is replaced after this time plus a random timeout between `election_min_ms` and
-    /// `election_max_ms`. Default 600: a lower value lets a stalled disk depose leaders, and a higher one leaves the cluster without a
-    /// leader for seconds.
+    /// Longest election timeout. A silent leader is replaced after this time plus a random timeout between
+    /// `election_min_ms` and `election_max_ms`. Default 600: a lower value lets a stalled disk depose
+    /// leaders, and a higher one leaves the cluster without a leader for seconds.
     pub(crate) election_max_ms: u64,
     /// Entries between snapshots. Default 100,000: some tens of MiB of log.
     pub(crate) snapshot_every_entries: u64,
-    /// Entries that stay in the log although a snapshot covers them. A follower that lags by fewer entries catches up from the log, which
-    /// is much cheaper than a snapshot. Default 100,000.
+    /// Entries that stay in the log although a snapshot covers them. A follower that lags by fewer entries
+    /// catches up from the log, which is much cheaper than a snapshot. Default 100,000.
     pub(crate) keep_entries: u64,
     /// Cache for the newest entries of the log. Older ones are read from disk. Default 64 MiB.
     pub(crate) cached_log_bytes: usize,
-    /// Timeout of a proposal or a read barrier. The outcome of a proposal that times out may be unknown. Default 5000.
+    /// Timeout of a proposal or a read barrier. The outcome of a proposal that times out may be unknown.
+    /// Default 5000.
     pub(crate) propose_timeout_ms: u64,
-    /// Whether a node with an empty log answers other nodes before [`admit`](super::Replica::admit). If not, the node can first find out
-    /// whether it is new, or has lost its data and must not vote. Default true.
+    /// Whether a node with an empty log answers other nodes before [`admit`](super::Replica::admit). If not,
+    /// the node can first find out whether it is new, or has lost its data and must not vote. Default true.
     pub(crate) answer_when_new: bool,
-    /// openraft's time limit for sending a snapshot to a node. The call times out after three quarters of it. Default 10 minutes.
+    /// openraft's time limit for sending a snapshot to a node. The call times out after three quarters of it.
+    /// Default 10 minutes.
     pub(crate) snapshot_timeout_ms: u64,
 }
 
@@ -151,8 +155,8 @@ pub(crate) struct ReplicaStatus {
     pub(crate) nodes: Vec<NodeStatus>,
     /// Every node that was ever a member, as of the last applied entry.
     pub(crate) known_nodes: Vec<NodeId>,
-    /// Whether a membership change is between its two steps (joint consensus). If this state persists, the change was interrupted, and the
-    /// next change finishes it.
+    /// Whether a membership change is between its two steps (joint consensus). If this state persists, the
+    /// change was interrupted, and the next change finishes it.
     pub(crate) changing: bool,
     /// Time since a majority last confirmed this leader. Known on the leader only.
     pub(crate) since_quorum_ms: Option<u64>,

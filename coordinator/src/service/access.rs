@@ -1,7 +1,8 @@
-//! Refuses calls that the caller's role does not allow, before their message is read. The handlers check the participants and the node
-//! that the message names, with [`check_participants`] and [`check_node`].
+//! Refuses calls that the caller's role does not allow, before their message is read. The handlers check the
+//! participants and the node that the message names, with [`check_participants`] and [`check_node`].
 //!
-//! A refused operator command is recorded in the audit trail without its arguments, because this layer does not read the message.
+//! A refused operator command is recorded in the audit trail without its arguments, because this layer does
+//! not read the message.
 //!
 //! A follower adds the caller's principal to the calls that it forwards. Only nodes may name another caller.
 
@@ -17,9 +18,9 @@ use tower::{Layer, Service};
 use unanimo_core::access::{Call, Forbidden, Principal, Role, RoleKind};
 use unanimo_core::table::HolderId;
 use unanimo_core::{ClientId, ParticipantId};
-use unanimo_proto::certificate::{HolderNames, RoleTable};
-use unanimo_proto::transport::{Peer, PlainText};
 use unanimo_proto::{forbidden, tls_required};
+use unanimo_transport::certificate::{HolderNames, RoleTable};
+use unanimo_transport::{Peer, PlainText};
 
 use super::holder::{forwarded_holder, rename, set_holder};
 use super::origin::{FORWARDED, ORIGIN};
@@ -28,7 +29,8 @@ use crate::config::Config;
 use crate::driver::{CommandFailure, Driver};
 use crate::metrics;
 
-/// Metadata of a forwarded call: the principal in the certificate of its caller. Missing if the caller used plain text.
+/// Metadata of a forwarded call: the principal in the certificate of its caller. Missing if the caller used
+/// plain text.
 const CALLER: &str = "unanimo-caller";
 /// The serial number of that certificate.
 const CALLER_SERIAL: &str = "unanimo-caller-serial";
@@ -65,11 +67,13 @@ impl AccessLayer {
         let mut has_revoked_serial = peer.serial().is_some_and(is_revoked);
         if request.headers().contains_key(FORWARDED) {
             if has_revoked_serial {
-                // The revoked certificate is that of the forwarding node, so the client may retry at another node.
+                // The revoked certificate is that of the forwarding node, so the client may retry at another
+                // node.
                 metrics::count_forbidden(call, Some(RoleKind::Node));
                 return Err(no_leader());
             }
-            // Checks the original caller's certificate again, because the forwarding node may not have applied the revocation yet.
+            // Checks the original caller's certificate again, because the forwarding node may not have
+            // applied the revocation yet.
             let serial = caller_serial.as_ref().and_then(|serial| serial.to_str().ok());
             has_revoked_serial = serial.is_some_and(is_revoked);
             // The holder of the connection is the forwarding node, which must not stand for its callers.
@@ -81,7 +85,8 @@ impl AccessLayer {
             }
             peer = peer.with_holder(holder.map(Arc::new));
         }
-        // The open connections of a revoked certificate are closed asynchronously. Until they are, this check refuses their calls.
+        // The open connections of a revoked certificate are closed asynchronously. Until they are, this check
+        // refuses their calls.
         if has_revoked_serial {
             let refusal = "an operator has revoked the certificate of the caller: make another one with `unanimo cert`; nothing was \
                            started";
@@ -151,7 +156,8 @@ fn warn_of_plain_text_forwarding(node: &Peer) {
     });
 }
 
-/// The caller's principal; for a forwarded call, that of the original caller. None if that caller used plain text.
+/// The caller's principal; for a forwarded call, that of the original caller. None if that caller used plain
+/// text.
 fn caller(peer: &Peer, may_be_forwarded: bool, headers: &mut HeaderMap) -> Result<Option<Principal>, Status> {
     let named = headers.remove(CALLER);
     let Some(principal) = peer.principal() else {
@@ -200,8 +206,9 @@ pub(super) fn is_node(extensions: &Extensions) -> bool {
     principal(extensions).is_some_and(|caller| caller.role().kind() == RoleKind::Node)
 }
 
-/// Whether a gRPC client has made the request. Prevents cross-site request forgery: a browser presents an operator's certificate no matter
-/// which site makes the request, but lets a site set the gRPC content type only if the server allows it in a CORS preflight.
+/// Whether a gRPC client has made the request. Prevents cross-site request forgery: a browser presents an
+/// operator's certificate no matter which site makes the request, but lets a site set the gRPC content type
+/// only if the server allows it in a CORS preflight.
 fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
@@ -211,7 +218,8 @@ fn name(caller: Option<&Principal>) -> String {
     caller.map_or("plain text".to_owned(), |caller| caller.role().to_string())
 }
 
-/// Adds the original caller's principal, and the names and the serial number of its certificate, to a forwarded call.
+/// Adds the original caller's principal, and the names and the serial number of its certificate, to a
+/// forwarded call.
 pub(super) fn set_caller(metadata: &mut MetadataMap, extensions: &Extensions) -> Result<(), Status> {
     if let Some(principal) = principal(extensions) {
         let named = principal.to_string().parse();

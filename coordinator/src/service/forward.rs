@@ -9,10 +9,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_proto::identity::add_cluster_identity;
 use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
-use unanimo_proto::transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{ErrorReason, forward_version, never_processed, reason_of};
 use unanimo_trace::Span;
+use unanimo_transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 
 use super::GrpcResult;
 use super::access::set_caller;
@@ -23,15 +23,16 @@ use crate::raft::{Leader, NodeId, Replica};
 /// Tolerance when checking whether a deadline has expired, because gRPC rounds timeouts on the wire.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// Metadata key with the id of a node that refused a forwarded call because it is not the leader. The id lets the forwarding node
-/// distinguish a leader change from a connection to the wrong node.
+/// Metadata key with the id of a node that refused a forwarded call because it is not the leader. The id lets
+/// the forwarding node distinguish a leader change from a connection to the wrong node.
 const REFUSED_BY: &str = "unanimo-refused-by";
 
 pub(super) type LeaderClient = CoordinatorClient<Channel>;
 
 struct LeaderConnection {
     client: LeaderClient,
-    /// The value of [`Connector::renewals`] when the connection was made. A renewed certificate needs a new connection.
+    /// The value of [`Connector::renewals`] when the connection was made. A renewed certificate needs a new
+    /// connection.
     renewals: u64,
     age: ConnectionAge,
 }
@@ -95,7 +96,8 @@ impl Forwarder {
         answered.map_err(|mut error| {
             let refused_by = error.metadata_mut().remove(REFUSED_BY);
             let refused_by = refused_by.and_then(|node| node.to_str().ok()?.parse::<u64>().ok());
-            // This node has checked the cluster's name and identity, so `WRONG_CLUSTER` is not the caller's fault.
+            // This node has checked the cluster's name and identity, so `WRONG_CLUSTER` is not the caller's
+            // fault.
             if refused_by.is_some_and(|node| node != leader.node.0) || is_misdirected(&error) {
                 self.drop_misdirected(&leader.address, &error);
                 // A proxy may have tried the leader first.
@@ -108,7 +110,8 @@ impl Forwarder {
             if error.code() == Code::Cancelled && late {
                 return Deadline::exceeded();
             }
-            // The leader is down or stopping. With the original error the caller would have to treat its outcome as unknown.
+            // The leader is down or stopping. With the original error the caller would have to treat its
+            // outcome as unknown.
             if never_processed(&error) {
                 no_leader()
             } else {
@@ -143,7 +146,8 @@ impl Forwarder {
         Ok(leader)
     }
 
-    /// Drops a connection that reaches the wrong node, so that the host name is resolved again. Pending calls keep their connection.
+    /// Drops a connection that reaches the wrong node, so that the host name is resolved again. Pending calls
+    /// keep their connection.
     fn drop_misdirected(&self, address: &str, error: &Status) {
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let is_old = |connection: &LeaderConnection| connection.age.allows_reconnect();

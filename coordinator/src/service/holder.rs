@@ -1,15 +1,17 @@
 //! Gives a client one name, at whichever node its call arrives.
 //!
-//! Idempotency keys belong to the client's name, and `[[roles]]` may give the same certificate different names at different nodes. So a
-//! follower forwards the names in the certificate, and the leader's entry decides. The next leader may have another entry: the table then
-//! finds the key by the holder that its binding records.
+//! Idempotency keys belong to the client's name, and `[[roles]]` may give the same certificate different
+//! names at different nodes. So a follower forwards the names in the certificate, and the leader's entry
+//! decides. The next leader may have another entry: the table then finds the key by the holder that its
+//! binding records.
 
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use unanimo_core::access::{Principal, Role};
-use unanimo_proto::certificate::{HolderNames, RoleTable};
+use unanimo_transport::certificate::{HolderNames, RoleTable};
 
-/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller. Nodes of earlier versions send neither.
+/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller. Nodes of earlier
+/// versions send neither.
 const KEYS: [&str; 2] = ["unanimo-caller-subject-bin", "unanimo-caller-uri-bin"];
 
 pub(super) fn set_holder(metadata: &mut MetadataMap, holder: &HolderNames) {
@@ -29,8 +31,8 @@ pub(super) fn forwarded_holder(headers: &HeaderMap) -> Option<HolderNames> {
     })
 }
 
-/// The caller of a forwarded call, under the name that this node has for it. Without an entry here the follower's name stands, so that a new
-/// client works while its entry is added to one node after the other.
+/// The caller of a forwarded call, under the name that this node has for it. Without an entry here the
+/// follower's name stands, so that a new client works while its entry is added to one node after the other.
 pub(super) fn rename(caller: Principal, holder: &HolderNames, roles: &RoleTable) -> Principal {
     let (Role::Client { may_use, .. }, Some(Role::Client { name, .. })) =
         (caller.role(), roles.entry(holder).map(Principal::role))

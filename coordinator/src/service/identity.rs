@@ -23,7 +23,8 @@ impl Interceptor for IdentityCheck {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let settings = self.driver.settings();
         check_identity(settings, request.metadata()).map_err(|error| {
-            // A follower may lag, and not have applied the cluster's identity or the latest `accept-participants` yet.
+            // A follower may lag, and not have applied the cluster's identity or the latest
+            // `accept-participants` yet.
             let participant = identity_from_metadata(request.metadata(), Caller::Participant);
             let may_lag = settings.is_none() || participant.is_ok_and(|named| named.is_some());
             if may_lag && !self.driver.is_ready() {

@@ -1,4 +1,5 @@
-//! The gRPC services: access checks, rate limits, forwarding to the leader, and translation between messages and the driver.
+//! The gRPC services: access checks, rate limits, forwarding to the leader, and translation between messages
+//! and the driver.
 
 mod access;
 mod admin;

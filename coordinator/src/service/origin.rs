@@ -1,16 +1,18 @@
-//! The host of a caller, for participants that register an unspecified address (`0.0.0.0`), and the metadata of forwarded calls.
+//! The host of a caller, for participants that register an unspecified address (`0.0.0.0`), and the metadata
+//! of forwarded calls.
 
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 use unanimo_core::Address;
 
-/// Metadata of a forwarded call. The receiver does not forward it again, so it cannot loop between two nodes that each consider the other
-/// the leader.
+/// Metadata of a forwarded call. The receiver does not forward it again, so it cannot loop between two nodes
+/// that each consider the other the leader.
 pub(super) const FORWARDED: &str = "unanimo-forwarded";
 /// Metadata of a forwarded call: the host of the caller.
 pub(super) const ORIGIN: &str = "unanimo-origin";
 
-/// The host of the caller, as other machines reach it. None if the transport or the forwarding node does not provide it.
+/// The host of the caller, as other machines reach it. None if the transport or the forwarding node does not
+/// provide it.
 pub(super) fn origin<M>(request: &Request<M>, own: &Address) -> Option<String> {
     if request.metadata().contains_key(FORWARDED) {
         return Some(request.metadata().get(ORIGIN)?.to_str().ok()?.to_owned());

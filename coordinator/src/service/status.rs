@@ -8,7 +8,8 @@ use unanimo_proto::{ErrorReason, refusal, with_retry_after};
 use super::rate_limit::RateLimitError;
 use crate::driver::DriverError;
 
-/// Retry hint while there is no leader. Much shorter than an election, so that the new leader gets its calls early.
+/// Retry hint while there is no leader. Much shorter than an election, so that the new leader gets its calls
+/// early.
 const NO_LEADER_RETRY: Duration = Duration::from_millis(50);
 /// Retry hint after an overload: long enough for some transactions in flight to finish.
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
@@ -28,7 +29,8 @@ impl From<DriverError> for Status {
             DriverError::Overloaded { .. } => {
                 with_retry_after(ErrorReason::Overloaded, message, OVERLOAD_RETRY)
             }
-            // Not `Overloaded`, which would promise that nothing was started: the transaction is already active.
+            // Not `Overloaded`, which would promise that nothing was started: the transaction is already
+            // active.
             DriverError::TooManyRepeated { .. } => {
                 with_retry_after(ErrorReason::OutcomeUnknown, message, OVERLOAD_RETRY)
             }

@@ -1,4 +1,5 @@
-//! Idle connections, which occupy a slot each and send no call. The certificates name no roles, so the nodes map their URIs to roles.
+//! Idle connections, which occupy a slot each and send no call. The certificates name no roles, so the nodes
+//! map their URIs to roles.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
@@ -8,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::net::TcpSocket;
-use unanimo_proto::transport::raise_descriptor_limit;
+use unanimo_transport::raise_descriptor_limit;
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{TIMEOUT, eventually};
@@ -22,8 +23,8 @@ const CONNECTIONS_PER_ADDRESS: usize = 200;
 /// Maximum memory of the node for each idle connection, on average. Most of it is for the buffers of HTTP/2.
 const MAX_BYTES_PER_CONNECTION: usize = 32 * 1024;
 
-/// The bytes that idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with empty settings. None of these
-/// connections answers pings.
+/// The bytes that idle connections send: nothing, a part of the HTTP/2 preface, or the whole preface with
+/// empty settings. None of these connections answers pings.
 const PREFIXES: [&[u8]; 3] = [b"", b"PRI * HTTP/2.0\r\n", HTTP2_PREFACE];
 /// If a connection stays open longer, the node has set no deadline for it.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -74,8 +75,9 @@ async fn connect(node: &Node, count: usize) -> Vec<TcpStream> {
         stream.set_nonblocking(false).unwrap();
         stream.write_all(beginning).unwrap();
         if *beginning == HTTP2_PREFACE {
-            // Waits until the node has accepted the connection and sends its settings. Otherwise the listener's queue overflows, which
-            // costs a second each time, and the node closes the first connections before the last ones are open.
+            // Waits until the node has accepted the connection and sends its settings. Otherwise the
+            // listener's queue overflows, which costs a second each time, and the node closes the first
+            // connections before the last ones are open.
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             let _ = stream.peek(&mut [0]);
         }
@@ -128,7 +130,8 @@ async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     // Plain-text connections that answer pings: only a node that requires TLS closes them.
     let (address, other) = (strict.address.clone(), mixed.address.clone());
     let refused = thread::spawn(move || is_closed_within(TIMEOUT, &address));
-    // Retried, because the node also closes a connection that answers a ping late, as may happen on a busy machine.
+    // Retried, because the node also closes a connection that answers a ping late, as may happen on a busy
+    // machine.
     let accepted = thread::spawn(move || {
         until("a connection in plain text that stays open", || {
             !is_closed_within(CLOSE_TIMEOUT, &other)

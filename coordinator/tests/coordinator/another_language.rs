@@ -1,8 +1,9 @@
-//! A participant that uses Python's `grpcio` with default options. Such a server closes a connection that is pinged too often.
+//! A participant that uses Python's `grpcio` with default options. Such a server closes a connection that is
+//! pinged too often.
 //!
-//! The first run installs `grpcio` into the target folder. The test idles for some seconds, long enough for the server to close a
-//! connection that is pinged each second. To idle longer:
-//! `UNANIMO_IDLE_SECONDS=60 cargo test -p unanimo-coordinator --test coordinator grpcio`.
+//! The first run installs `grpcio` into the target folder. The test idles for some seconds, long enough for
+//! the server to close a connection that is pinged each second. To idle longer: `UNANIMO_IDLE_SECONDS=60
+//! cargo test -p unanimo-coordinator --test coordinator grpcio`.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;

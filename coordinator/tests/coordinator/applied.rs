@@ -1,4 +1,5 @@
-//! The answer to a committed transaction waits until its members have applied it, and names those that have not in time.
+//! The answer to a committed transaction waits until its members have applied it, and names those that have
+//! not in time.
 
 use std::time::{Duration, Instant};
 
@@ -27,8 +28,8 @@ async fn submit(cluster: &TestCluster, index: usize, request: &v1::SubmitRequest
     reply.unwrap().into_inner()
 }
 
-/// Repeats a call until its answer names these members. A stall of the machine can make it name more, but any answer that names a member
-/// must have waited for it.
+/// Repeats a call until its answer names these members. A stall of the machine can make it name more, but any
+/// answer that names a member must have waited for it.
 async fn until_named(expected: Option<Members>, mut call: impl AsyncFnMut() -> Option<v1::Outcome>) {
     eventually(&format!("an answer that names {expected:?}"), async || {
         let begun = Instant::now();

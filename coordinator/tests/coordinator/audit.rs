@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use tonic::{Code, Request, Response, Status};
 use unanimo_core::table::AuditEntry;
 use unanimo_core::{Timestamp, error_chain};
-use unanimo_proto::certificate::Certificate;
 use unanimo_proto::storage::encode_audit_entry;
-use unanimo_proto::transport::{Connector as _, Credentials, PlainText, TlsConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 use unanimo_proto::{ErrorReason, definite, reason_of};
+use unanimo_transport::certificate::Certificate;
+use unanimo_transport::{Connector as _, Credentials, PlainText, TlsConnector};
 
 use crate::authority::Authority;
 use crate::cluster::{TIMEOUT, TestCluster, eventually, new_transaction, registration, until_known};
@@ -71,7 +71,8 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     )];
     // One of these nodes leads. The others forward the entry to the leader.
     for index in 0..3 {
-        // A node retries this call for as long as the cluster lists it at another address, so the trail does not record the refusal.
+        // A node retries this call for as long as the cluster lists it at another address, so the trail does
+        // not record the refusal.
         let moved = v1::AddNodeRequest {
             cluster: "test".to_owned(),
             node: 2,
@@ -140,7 +141,8 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
         eventually("the trail", async || has_all(&cluster, index).await).await;
     }
 
-    // A caller may disconnect before the command has a result. Here the node to add accepts connections and never answers.
+    // A caller may disconnect before the command has a result. Here the node to add accepts connections and
+    // never answers.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let joining = v1::AddNodeRequest {
         cluster: "test".to_owned(),
@@ -162,7 +164,8 @@ async fn every_node_has_the_commands_of_operators_and_their_results() {
     })
     .await;
 
-    // An entry dated far in the future cannot block the trail, because the leader replaces the caller's timestamp with its own.
+    // An entry dated far in the future cannot block the trail, because the leader replaces the caller's
+    // timestamp with its own.
     let forged = AuditEntry {
         time: Timestamp::from_unix_ms(u64::MAX),
         number: 0,
@@ -234,7 +237,8 @@ async fn entries_have_the_right_date_although_cluster_time_is_far_behind() {
     .await;
 }
 
-/// Sends a `Begin` as a node that forwards it for `client/leaked`. `serial` is the serial number of that client's certificate.
+/// Sends a `Begin` as a node that forwards it for `client/leaked`. `serial` is the serial number of that
+/// client's certificate.
 async fn forward(
     node: &TlsConnector,
     address: &str,
@@ -307,7 +311,8 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
     });
     let registered = registered.await.unwrap().into_inner();
     assert_eq!(registered.revoked, [request.serial.as_str()]);
-    // A follower that has not applied the revocation yet still forwards the client's calls, so the leader must refuse them.
+    // A follower that has not applied the revocation yet still forwards the client's calls, so the leader
+    // must refuse them.
     let node = authority.connector("node/2");
     let refused = eventually("a refusal of a forwarded call", async || {
         let forwarded = forward(&node, &addresses[cluster.leader().await], &request.serial);
@@ -343,7 +348,8 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
         .await;
     }
 
-    // An operator whose certificate is revoked cannot undo the revocation, even over a connection that was already open.
+    // An operator whose certificate is revoked cannot undo the revocation, even over a connection that was
+    // already open.
     let folder = authority.folder("operator/mallory");
     let mallory = TlsConnector::new(Credentials::open(&folder).unwrap(), PlainText::Refused);
     let request = revocation(&folder);

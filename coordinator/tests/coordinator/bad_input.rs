@@ -110,7 +110,8 @@ async fn too_many_transactions_are_refused_with_a_hint_and_start_nothing() {
     let (held, refused) = (new_transaction(), new_transaction());
     let first = submit_until_decided(&cluster.coordinator(0).await, submit_request(held, &[(&a, "")]));
     a.until_received(&ReceivedMessage::prepare(held, Some(""))).await;
-    // The request includes `a`, because once the vote of `a` is overdue, a transaction without `a` would be admitted despite the limit.
+    // The request includes `a`, because once the vote of `a` is overdue, a transaction without `a` would be
+    // admitted despite the limit.
     let branches = [(&a, ""), (&b, "")];
     let error = cluster.submit_at(0, refused, &branches).await.unwrap_err();
     assert_eq!(
@@ -184,7 +185,8 @@ async fn duplicate_submits_are_bounded_in_bytes() {
     let request = submit_request(new_transaction(), &[(&a, &large)]);
     let client = cluster.coordinator(0).await;
     let mut held = tokio::task::JoinSet::new();
-    // Duplicate calls have their own budget of twice the 4 MiB limit, which holds 170 of them. The first call does not count.
+    // Duplicate calls have their own budget of twice the 4 MiB limit, which holds 170 of them. The first call
+    // does not count.
     for _ in 0..200 {
         let (mut client, request) = (client.clone(), request.clone());
         held.spawn(async move { client.submit(request).await });

@@ -217,8 +217,8 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
 #[test]
 fn a_leader_whose_process_dies_is_replaced_without_waiting_for_a_timeout() {
     const ELECTION_MIN_MS: u64 = 10_000;
-    // Some failovers may be slow: if a forced write takes longer than the delay that staggers the candidates, the Raft vote may split, and
-    // the next election waits for the timeout.
+    // Some failovers may be slow: if a forced write takes longer than the delay that staggers the candidates,
+    // the Raft vote may split, and the next election waits for the timeout.
     let immediate = (0..16).filter(|_| {
         let took = failover_time((ELECTION_MIN_MS, 2 * ELECTION_MIN_MS));
         eprintln!("failover took {took:?}");
@@ -277,8 +277,8 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
                 &format!("[[peers]]\nnode = 4\naddress = \"127.0.0.1:{port}\"\n[raft]"),
             )
     });
-    // A cluster that has lost one of three nodes needs no recovery. The other nodes accept TLS only, so the command has to
-    // present a certificate.
+    // A cluster that has lost one of three nodes needs no recovery. The other nodes accept TLS only, so the
+    // command has to present a certificate.
     let [from, new] = [lost + 1, 4].map(|node| cluster.file(&format!("node{node}.toml")));
     let (from, new) = (from.display().to_string(), new.display().to_string());
     let recovered = unanimo(&["recover", "--accept-loss", "--from", &from, "--config", &new]);
@@ -286,7 +286,8 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     assert!(refused.contains("the cluster is not lost"), "{refused}");
     let newcomer = NodeProcess::start(&cluster.file("node4.toml"));
     cluster.nodes.push(newcomer);
-    // The test lists the port before it adds the node, because the node may become the leader as soon as it is a member.
+    // The test lists the port before it adds the node, because the node may become the leader as soon as it
+    // is a member.
     cluster.ports.push(port);
     let own = format!("127.0.0.1:{port}");
     until("the new node answers", || {
@@ -364,8 +365,8 @@ fn errors_name_the_cause_and_set_the_exit_code() {
     }
 }
 
-/// Writes a script through a shell. If this process had the file open for writing while another test forks, running the script would
-/// fail (`ETXTBSY`).
+/// Writes a script through a shell. If this process had the file open for writing while another test forks,
+/// running the script would fail (`ETXTBSY`).
 fn write_script(path: &Path, line: &str) {
     let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" >\"$2\" && chmod +x \"$2\"";
     let mut shell = Command::new("sh");
@@ -425,7 +426,8 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         );
         std::fs::write(&config, text).unwrap();
     };
-    // The second start does not reuse this port, because a child process of another test may hold the listener until its `exec`.
+    // The second start does not reuse this port, because a child process of another test may hold the
+    // listener until its `exec`.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = listener.local_addr().unwrap().to_string();
     serve_metrics_at(&taken);
@@ -444,8 +446,8 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         page.contains("\nunanimo_coordinator_is_leader 1\n")
     });
     let operations = concat!(
-        include_str!("../../../docs/operations/metrics.md"),
-        include_str!("../../../docs/operations/participant-metrics.md")
+        include_str!("../../../docs/reference/metrics.md"),
+        include_str!("../../../docs/reference/participant-metrics.md")
     );
     let named = operations.split('`').skip(1).step_by(2);
     let named: Vec<&str> = named
@@ -459,11 +461,14 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
         assert!(page.lines().any(sample), "{name}: {page}");
     }
     // Other tests compare these manuals with the metrics of participants, relays and consumers.
-    let of_others: BTreeSet<&str> = [operations, include_str!("../../../messages/README.md")]
-        .into_iter()
-        .flat_map(|manual| manual.split(|c: char| !is_name_character(c)))
-        .filter(|name| !name.starts_with("unanimo_coordinator_"))
-        .collect();
+    let of_others: BTreeSet<&str> = [
+        operations,
+        include_str!("../../../docs/reference/message-metrics.md"),
+    ]
+    .into_iter()
+    .flat_map(|manual| manual.split(|c: char| !is_name_character(c)))
+    .filter(|name| !name.starts_with("unanimo_coordinator_"))
+    .collect();
     for monitoring in [
         include_str!("../../../deploy/monitoring/alerts.yml"),
         include_str!("../../../deploy/monitoring/dashboard.json"),

@@ -56,7 +56,8 @@ impl Admin for CountingProxy {
         &self,
         _: Request<v1::RemoveParticipantRequest>,
     ) -> Result<Response<v1::RemoveParticipantReply>, Status> {
-        // Replies like a node of an earlier version, which ignores the request's statement that the participant's data is lost.
+        // Replies like a node of an earlier version, which ignores the request's statement that the
+        // participant's data is lost.
         Ok(Response::new(v1::RemoveParticipantReply::default()))
     }
 }
@@ -81,7 +82,8 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     for index in (0..3).filter(|index| *index != left) {
         cluster.stop_node(index).await;
     }
-    // The last leader may have transferred the leadership to this node, which then leads until it loses its quorum.
+    // The last leader may have transferred the leadership to this node, which then leads until it loses its
+    // quorum.
     eventually("a member that does not lead", async || {
         cluster.poll_status(left).await.filter(|status| !status.ready)
     })
@@ -110,7 +112,8 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     let member = unanimo_coordinator::NodeId(left as u64 + 1);
     config.peers.insert(member, proxy.address.clone());
     let joiner = Joiner::start(config);
-    // A follower may not know that the node id was used before, so the new node keeps polling until a leader answers.
+    // A follower may not know that the node id was used before, so the new node keeps polling until a leader
+    // answers.
     let mut polls = proxy.polls.subscribe();
     let before = *polls.borrow();
     let five_more_polls = polls.wait_for(|polls| *polls >= before + 5);
@@ -167,10 +170,12 @@ async fn a_removed_id_cannot_rejoin_with_an_empty_folder() {
     assert!(error.contains("disk was lost") && error.contains("n4"), "{error}");
 }
 
-/// A node is refused if the leader has recorded its acknowledgement of log entries, even though its `Waiting` marker identifies it as new.
+/// A node is refused if the leader has recorded its acknowledgement of log entries, even though its `Waiting`
+/// marker identifies it as new.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_log_but_not_its_markers_is_refused() {
-    // Elections must be rare, because a new leader would not know which entries the stopped node has acknowledged.
+    // Elections must be rare, because a new leader would not know which entries the stopped node has
+    // acknowledged.
     let mut cluster = TestCluster::start_with_rare_elections().await;
     let leader = cluster.leader().await;
     let lost = (leader + 1) % 3;

@@ -1,5 +1,5 @@
-//! `unanimo cert`: OpenSSL accepts its certificates, and the command overwrites files only with `--replace`. Also checks that the table in
-//! `docs/security.md` matches the access policy.
+//! `unanimo cert`: OpenSSL accepts its certificates, and the command overwrites files only with `--replace`.
+//! Also checks that the table in `docs/operations/security.md` matches the access policy.
 
 use std::fs;
 use std::net::TcpListener;
@@ -12,8 +12,8 @@ use crate::binary::unanimo;
 use tempfile::TempDir;
 use unanimo_core::ClusterId;
 use unanimo_core::access::{Access, Call, RoleKind};
-use unanimo_proto::certificate::{Certificate, RoleTable};
-use unanimo_proto::transport::Credentials;
+use unanimo_transport::Credentials;
+use unanimo_transport::certificate::{Certificate, RoleTable};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -246,7 +246,8 @@ fn files_are_overwritten_only_with_replace() {
     }
     assert_ne!(folder.read("shop/tls.key"), before[2]);
     assert!(folder.is_accepted("shop", "sslserver"));
-    // Once the rotation is complete, processes would refuse a certificate from the old authority, so the command does not issue one.
+    // Once the rotation is complete, processes would refuse a certificate from the old authority, so the
+    // command does not issue one.
     fs::copy(other.file("authority/ca.crt"), folder.file("shop/ca.crt")).unwrap();
     let files = || ["shop/ca.crt", "shop/tls.crt", "shop/tls.key"].map(|file| folder.read(file));
     let before = files();
@@ -257,7 +258,8 @@ fn files_are_overwritten_only_with_replace() {
     );
     assert_eq!(files(), before);
 
-    // `init` refuses to create a new authority beside existing certificates, because they would not be valid under it.
+    // `init` refuses to create a new authority beside existing certificates, because they would not be valid
+    // under it.
     fs::remove_dir_all(folder.file("authority")).unwrap();
     let refused = folder.run_err("init --cluster demo");
     assert!(refused.contains("authority is missing"), "{refused}");
@@ -323,7 +325,8 @@ fn a_renewal_names_the_replaced_certificate_so_that_it_can_be_revoked() {
         renewal.contains(&format!("; {REPLACES} {}\n", replaced.serial())),
         "{renewal}"
     );
-    // The folder holds the replaced and the new certificate, so `revoke` asks for a serial number before it calls a node.
+    // The folder holds the replaced and the new certificate, so `revoke` asks for a serial number before it
+    // calls a node.
     let node = TcpListener::bind("127.0.0.1:0").unwrap();
     let (shop, address) = (folder.file("shop"), node.local_addr().unwrap().to_string());
     let revoke = unanimo(&["cert", "revoke", shop.to_str().unwrap(), "--node", &address]);
@@ -445,7 +448,8 @@ fn errors_name_the_cause_and_the_remedy() {
         refused.contains("ca.key is not usable: it is not the key of"),
         "{refused}"
     );
-    // A blank line makes the PEM library parse the key's lines as headers, and the library's error quotes the first of them.
+    // A blank line makes the PEM library parse the key's lines as headers, and the library's error quotes the
+    // first of them.
     let key = folder.read("authority/ca.key");
     let damaged = key.replace("-----END", "\n-----END");
     fs::write(folder.file("authority/ca.key"), damaged).unwrap();
@@ -465,7 +469,7 @@ fn errors_name_the_cause_and_the_remedy() {
 
 #[test]
 fn the_page_about_security_shows_the_policy() {
-    let page = include_str!("../../../docs/security.md");
+    let page = include_str!("../../../docs/operations/security.md");
     let mut shown = Vec::new();
     for row in page.lines().filter(|line| line.starts_with("| `")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();

@@ -125,7 +125,8 @@ impl Chromium {
         }
     }
 
-    /// Evaluates an expression in the page. Returns null on an error, which occurs if the browser navigates away during the call.
+    /// Evaluates an expression in the page. Returns null on an error, which occurs if the browser navigates
+    /// away during the call.
     pub(crate) fn evaluate(&mut self, expression: &str) -> Value {
         let parameters = json!({ "expression": expression, "returnByValue": true });
         self.ask("Runtime.evaluate", parameters)["result"]["result"]["value"].clone()

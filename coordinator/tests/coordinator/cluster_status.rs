@@ -13,9 +13,9 @@ use unanimo_coordinator::{
     ClusterCondition, ClusterOperator, LocalPage, Operator, OperatorError, TransactionQuery,
 };
 use unanimo_core::{Decision, TransactionId, Vote};
-use unanimo_proto::transport::{BadAddress, Connector, TcpConnector};
 use unanimo_proto::v1::{self, branch_status::State, lock_holder::Holder};
 use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_transport::{BadAddress, Connector, TcpConnector};
 
 use crate::cluster::{TestCluster, TestParticipant, eventually, free_port, new_transaction, submit_request};
 use crate::initiator::submit_until_decided;
@@ -296,8 +296,8 @@ async fn removing_a_lost_participant_ends_its_open_transactions() {
         let removed = leader.remove_lost_participant("a".to_owned(), "its disk burnt".to_owned());
         removed.await.map_err(|error| error.to_string())
     };
-    // One process of the participant is down. The other one answers `GetBranch`, first normally and then like an earlier version that lacks
-    // the call.
+    // One process of the participant is down. The other one answers `GetBranch`, first normally and then like
+    // an earlier version that lacks the call.
     let down = format!("127.0.0.1:{}", free_port());
     lost.register_processes(&cluster, 2, &[down.as_str(), lost.address()])
         .await;

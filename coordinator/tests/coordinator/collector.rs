@@ -35,8 +35,8 @@ impl Collector {
         (collector, endpoint)
     }
 
-    /// The path from the root to each span of a trace. Each step has the service, the span name, and the participant if there is one:
-    /// `shop:order > shop:Participant/Prepare(stock)`.
+    /// The path from the root to each span of a trace. Each step has the service, the span name, and the
+    /// participant if there is one: `shop:order > shop:Participant/Prepare(stock)`.
     pub(crate) fn span_paths(&self, trace: u128) -> BTreeSet<String> {
         let spans = self.spans.lock().unwrap();
         let of_trace = spans

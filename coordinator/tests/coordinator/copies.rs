@@ -13,7 +13,8 @@ use unanimo_coordinator::Config;
 use unanimo_core::Decision;
 use unanimo_proto::v1;
 
-/// Copies the data folder of a stopped node, and returns that node's configuration with the copy as its folder.
+/// Copies the data folder of a stopped node, and returns that node's configuration with the copy as its
+/// folder.
 fn copy_of(cluster: &TestCluster, index: usize, folder: &TempDir) -> Config {
     let mut config = cluster.config(index);
     config.data = folder.path().join("copy");
@@ -78,7 +79,8 @@ async fn a_node_on_the_stale_folder_of_a_moved_member_exits() {
     })
     .await;
     assert!(error.contains(&cluster.address(index)), "{error}");
-    // With any other exit code systemd would restart the copy, which could take the member's place once the member is down.
+    // With any other exit code systemd would restart the copy, which could take the member's place once the
+    // member is down.
     assert_eq!(code, Some(78), "{error}");
     let unit = include_str!("../../../deploy/systemd/unanimo.service");
     assert!(unit.contains("\nRestartPreventExitStatus=78\n"), "{unit}");
@@ -117,8 +119,8 @@ async fn an_empty_process_at_the_old_address_does_not_make_a_moved_member_a_copy
     until_listed(&cluster).await;
 }
 
-/// A leader without a majority may hold log entries that the other nodes have since truncated. So a node that lacks such an entry does not
-/// necessarily run from an old copy.
+/// A leader without a majority may hold log entries that the other nodes have since truncated. So a node that
+/// lacks such an entry does not necessarily run from an old copy.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_majority_reports_no_stale_copy() {
     let mut cluster = TestCluster::start_with_short_elections().await;

@@ -1,5 +1,5 @@
-//! Starts a cluster from the Compose file, the Kubernetes manifests and the Debian package in `deploy`. `deploy/tests` builds the
-//! containers from Linux namespaces.
+//! Starts a cluster from the Compose file, the Kubernetes manifests and the Debian package in `deploy`.
+//! `deploy/tests` builds the containers from Linux namespaces.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

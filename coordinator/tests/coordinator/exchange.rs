@@ -1,4 +1,5 @@
-//! Calls multiplexed on streams, from initiators and to participants, and unary calls to participants without streams.
+//! Calls multiplexed on streams, from initiators and to participants, and unary calls to participants without
+//! streams.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,12 +13,13 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 use tonic::Status;
 use unanimo_core::Decision;
-use unanimo_proto::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
 use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
+use unanimo_transport::exchange::{InitiatorCall, Initiators, StreamClient};
 
-/// Returns an initiator with a stream to one node, and a list that collects the leader address from each of the node's replies.
+/// Returns an initiator with a stream to one node, and a list that collects the leader address from each of
+/// the node's replies.
 async fn initiator(
     cluster: &TestCluster,
     index: usize,
@@ -125,7 +127,8 @@ async fn a_participant_without_streams_gets_unary_calls() {
 async fn shutdown_does_not_wait_for_clients_to_close_their_streams() {
     let mut cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
-    // Stops a follower, because a leader would first hand over the leadership, which may take as long as the shutdown timeout for streams.
+    // Stops a follower, because a leader would first hand over the leadership, which may take as long as the
+    // shutdown timeout for streams.
     let follower = (cluster.leader().await + 1) % 3;
     retry_if_slow(Duration::from_secs(4), async || {
         let took = time_to_stop(&mut cluster, follower, &a).await;

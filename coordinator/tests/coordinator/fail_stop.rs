@@ -1,5 +1,5 @@
-//! Fail stop of real processes (R10): a node whose disk fails gives no further definite answer and exits. Its confirmed state survives the
-//! restart.
+//! Fail stop of real processes (R10): a node whose disk fails gives no further definite answer and exits. Its
+//! confirmed state survives the restart.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ use tonic::transport::server::TcpIncoming;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_client::HealthClient};
 use unanimo_coordinator::{Parts, RunError, run_with};
 use unanimo_core::{Decision, Timestamp, TransactionId};
-use unanimo_proto::transport::{Clock, SystemClock};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_transport::{Clock, SystemClock};
 
 /// The destination of the nodes' standard error.
 #[derive(Clone, Copy)]
@@ -85,8 +85,8 @@ impl Nodes {
             let address = self.address(peer);
             text += &format!("[[peers]]\nnode = {}\naddress = \"{address}\"\n", peer + 1);
         }
-        // Small files, and few deliveries to unreachable members, keep the load of the test low. The election timeouts match `TestCluster`:
-        // a busy machine may stall a leader for seconds.
+        // Small files, and few deliveries to unreachable members, keep the load of the test low. The election
+        // timeouts match `TestCluster`: a busy machine may stall a leader for seconds.
         text += "[raft]\nlog_segment_mib = 8\nelection_min_ms = 2000\nelection_max_ms = 4000\n[limits]\ncompleting = 1\n";
         let config = self.file(index, "toml");
         fs::write(&config, text).unwrap();
@@ -204,7 +204,8 @@ impl Nodes {
         }
     }
 
-    /// Asserts that the node exited with code 1, and that the last line of its log has the cause and the remedy.
+    /// Asserts that the node exited with code 1, and that the last line of its log has the cause and the
+    /// remedy.
     fn assert_logged(&self, index: usize, status: ExitStatus, what: &[&str]) {
         let log = self.processes[index].log();
         assert_eq!(status.code(), Some(1), "{status}: {log}");
@@ -226,8 +227,8 @@ fn folder(parent: &Path, index: usize) -> PathBuf {
     parent.join(format!("data{}", index + 1))
 }
 
-/// Makes every system call of this kind fail while initiators submit transactions. The node must not confirm any of them. Returns how long
-/// the node takes to exit.
+/// Makes every system call of this kind fail while initiators submit transactions. The node must not confirm
+/// any of them. Returns how long the node takes to exit.
 async fn time_to_exit_after_failure(call: &str, expected_texts: &[&str]) -> (Duration, ()) {
     let disk = TempDir::new().unwrap();
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
@@ -273,7 +274,8 @@ async fn time_to_exit_after_failure(call: &str, expected_texts: &[&str]) -> (Dur
     (took, ())
 }
 
-/// Time limit for the exit of a failed node. The node must not wait for open calls, which would take five seconds.
+/// Time limit for the exit of a failed node. The node must not wait for open calls, which would take five
+/// seconds.
 const EXIT_LIMIT: Duration = Duration::from_secs(4);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,7 +304,8 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
     nodes.register(&a).await;
     // Each transaction that got a definite answer, and whether it committed.
     let mut decisions = vec![(nodes.commit(0, &a).await, true)];
-    // Transactions with many members produce large log entries. The members are unreachable, so that deliveries add no load.
+    // Transactions with many members produce large log entries. The members are unreachable, so that
+    // deliveries add no load.
     let members: Vec<String> = (0..64).map(|member| format!("{member:0>64}")).collect();
     for member in &members {
         nodes.register_at(member, "127.0.0.1:1").await;
@@ -370,8 +373,8 @@ async fn a_leader_whose_disk_fails_is_replaced_and_rejoins() {
     .await;
 }
 
-/// Checks that nodes work while their log output cannot be written: the leader replicates to a restarted follower, and these two then
-/// commit without the third node.
+/// Checks that nodes work while their log output cannot be written: the leader replicates to a restarted
+/// follower, and these two then commit without the third node.
 async fn replicate_while_logging_to(log_sink: LogSink) {
     let disk = TempDir::new().unwrap();
     let data = (0..3).map(|index| folder(disk.path(), index)).collect();

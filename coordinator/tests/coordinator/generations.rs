@@ -1,5 +1,5 @@
-//! Restarted participants: each start is a generation, and the coordinator refuses a generation whose journal lacks records of an earlier
-//! one (R11).
+//! Restarted participants: each start is a generation, and the coordinator refuses a generation whose journal
+//! lacks records of an earlier one (R11).
 
 use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no};
 use unanimo_core::{Decision, Vote};
@@ -30,15 +30,16 @@ async fn a_participant_with_a_stale_journal_is_refused() {
     assert_eq!(reason_of(&error), Some(ErrorReason::Outdated), "{error}");
 }
 
-/// Restarts north between its vote and the decision. Returns the decision, and whether the coordinator asked north for its vote again. That
-/// flag is false if the restart overtakes the vote, because north then gets a full Prepare again.
+/// Restarts north between its vote and the decision. Returns the decision, and whether the coordinator asked
+/// north for its vote again. That flag is false if the restart overtakes the vote, because north then gets a
+/// full Prepare again.
 async fn restart_between_vote_and_decision(
     cluster: &TestCluster,
     (north, south): (&TestParticipant, &TestParticipant),
     generation: u64,
 ) -> (Decision, bool) {
-    // The coordinator processes votes once all members have replied. South's refusal counts as a reply, so the coordinator processes
-    // north's vote when it arrives.
+    // The coordinator processes votes once all members have replied. South's refusal counts as a reply, so
+    // the coordinator processes north's vote when it arrives.
     south.change(|south| south.refuses = Some(ErrorReason::Overloaded));
     let transaction = new_transaction();
     let branches = [(north, "debit"), (south, "credit")];

@@ -1,5 +1,5 @@
-//! Duplicate requests run once (R12): under the same transaction id, or under the same idempotency key, through any node, across
-//! leader changes, and for as long as the cluster retains outcomes.
+//! Duplicate requests run once (R12): under the same transaction id, or under the same idempotency key,
+//! through any node, across leader changes, and for as long as the cluster retains outcomes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -35,8 +35,8 @@ async fn submit_once(
     Ok((reply.transaction.parse().unwrap(), decision))
 }
 
-/// Submits at one node until the outcome is known, each time with a new id and the same key. An id that expires in transit during a stall
-/// is replaced.
+/// Submits at one node until the outcome is known, each time with a new id and the same key. An id that
+/// expires in transit during a stall is replaced.
 async fn submit(
     cluster: &TestCluster,
     index: usize,
@@ -184,8 +184,8 @@ async fn a_key_is_released_only_when_its_transaction_is_forgotten() {
     })
     .await;
     assert_eq!(second.1, Decision::Commit);
-    // Retries the forgotten transaction under a key that belongs to another request. The error must not be definite, because the
-    // transaction has committed.
+    // Retries the forgotten transaction under a key that belongs to another request. The error must not be
+    // definite, because the transaction has committed.
     let taken = submit(&cluster, 1, "taken", &[(&a, "y")]).await.unwrap();
     let outlived = v1::SubmitRequest {
         transaction: first.0.to_string(),
@@ -288,7 +288,8 @@ async fn submit_is_idempotent_and_a_mismatched_request_is_refused() {
         TestParticipant::start(&cluster, "b").await,
     );
     let (first, other) = ([(&a, "x"), (&b, "y")], [(&a, "other")]);
-    // The scenario is repeated after a stall, because the coordinator then retries a Prepare, or a new leader runs the other request.
+    // The scenario is repeated after a stall, because the coordinator then retries a Prepare, or a new leader
+    // runs the other request.
     let (t, one, two, rival) = retry_if_slow(Duration::from_secs(2), async || {
         cluster.leader().await;
         let (begun, t) = (Instant::now(), new_transaction());

@@ -1,4 +1,5 @@
-//! An idle client without a certificate, which keeps a connection open and only answers pings. Other crates include this file.
+//! An idle client without a certificate, which keeps a connection open and only answers pings. Other crates
+//! include this file.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;

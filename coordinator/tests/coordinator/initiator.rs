@@ -9,7 +9,8 @@ use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
 
 use crate::until::TIMEOUT;
 
-/// Submits until there is a decision: the leader may change at any time, and after a stall of the disk the outcome of a call is unknown.
+/// Submits until there is a decision: the leader may change at any time, and after a stall of the disk the
+/// outcome of a call is unknown.
 pub(crate) fn submit_until_decided(
     client: &CoordinatorClient<Channel>,
     request: v1::SubmitRequest,

@@ -117,7 +117,8 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
             inquiries.insert(at, inquiry.clone());
         }
         let asked: Vec<String> = inquiries.iter().map(|asked| asked.transaction.clone()).collect();
-        // Polls, because a node without a leader reports only recorded decisions and refuses only malformed inquiries.
+        // Polls, because a node without a leader reports only recorded decisions and refuses only malformed
+        // inquiries.
         let result = eventually("a decision or a refusal for each inquiry", async || {
             let result = inquire(&cluster, index, "a", &inquiries).await;
             let answers = || result.iter().map(|(_, answer)| answer);
@@ -160,7 +161,8 @@ async fn a_refused_inquiry_does_not_block_the_rest_of_its_batch() {
     }
 }
 
-/// R7: retention counts from the time in the id, so a leader that adopts an id from the future would keep its record for too long.
+/// R7: retention counts from the time in the id, so a leader that adopts an id from the future would keep its
+/// record for too long.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_far_future_id_is_not_adopted() {
     let cluster = TestCluster::start(3).await;
@@ -197,7 +199,8 @@ async fn a_far_future_id_is_not_adopted() {
     );
 }
 
-/// R6: a participant stays bound by its Yes, so it must get a decision even if the node's limits have been lowered since.
+/// R6: a participant stays bound by its Yes, so it must get a decision even if the node's limits have been
+/// lowered since.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lowered_member_limit_does_not_block_inquiries() {
     let cluster = TestCluster::start_with(1, "[limits]\nmembers = 1\n").await;
@@ -263,7 +266,8 @@ async fn a_refused_prepare_is_not_a_vote() {
         TestParticipant::start(&cluster, "a").await,
         TestParticipant::start(&cluster, "b").await,
     );
-    // A prepared member may refuse a duplicate Prepare, because its limits were lowered or another service has taken over its address.
+    // A prepared member may refuse a duplicate Prepare, because its limits were lowered or another service
+    // has taken over its address.
     for reason in [
         ErrorReason::Malformed,
         ErrorReason::WrongCluster,

@@ -93,8 +93,8 @@ async fn a_stopping_leader_drains_voting_transactions_and_refuses_new_ones() {
     );
 }
 
-/// Stops the leader while a vote is missing. Returns the time until the initiator has its reply, the refusal of a later transaction,
-/// and that reply.
+/// Stops the leader while a vote is missing. Returns the time until the initiator has its reply, the refusal
+/// of a later transaction, and that reply.
 async fn stop_the_leader_while_voting() -> (Duration, (Status, SubmitAnswer)) {
     let mut cluster = TestCluster::start(3).await;
     let (a, b) = (
@@ -135,8 +135,8 @@ async fn no_outcome_is_unknown_when_a_leader_stops_under_load() {
     assert!(errors.is_empty(), "{errors:?}");
 }
 
-/// Initiators submit one transaction after the other through the followers while the leader stops. Returns how long the leader
-/// took to stop, and the errors other than `NoLeader`.
+/// Initiators submit one transaction after the other through the followers while the leader stops. Returns
+/// how long the leader took to stop, and the errors other than `NoLeader`.
 async fn stop_the_leader_under_load() -> (Duration, Vec<Status>) {
     let mut cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;

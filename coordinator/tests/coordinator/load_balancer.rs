@@ -4,8 +4,8 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// Returns the proxy's address and its count of connections. The first connection leads to `first`. Later ones lead to `later`, or are
-/// closed if that is `None`.
+/// Returns the proxy's address and its count of connections. The first connection leads to `first`. Later
+/// ones lead to `later`, or are closed if that is `None`.
 pub(crate) async fn start(first: &str, later: Option<&str>) -> (String, watch::Receiver<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

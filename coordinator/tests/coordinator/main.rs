@@ -1,14 +1,15 @@
-//! Black-box tests of coordinators: real nodes on loopback with scripted participants, and the `unanimo` program.
+//! Black-box tests of coordinators: real nodes on loopback with scripted participants, and the `unanimo`
+//! program.
 #![allow(clippy::unwrap_used)]
 
-// The test runner starts tests in the order of their names. The next two modules have the longest tests, so their names are chosen to sort
-// first.
+// The test runner starts tests in the order of their names. The next two modules have the longest tests, so
+// their names are chosen to sort first.
 mod abandoned_connections;
 mod another_language;
 mod applied;
 mod audit;
 #[allow(dead_code)]
-#[path = "../../../proto/tests/proto/authority.rs"]
+#[path = "../../../internal/transport/tests/transport/authority.rs"]
 mod authority;
 mod bad_input;
 mod binary;

@@ -8,8 +8,8 @@ use crate::cluster::{
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_core::Decision;
-use unanimo_proto::transport::{BadAddress, Connector, TcpConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient};
+use unanimo_transport::{BadAddress, Connector, TcpConnector};
 
 async fn remove(cluster: &TestCluster, index: usize) -> Result<(), Status> {
     let mut leader = cluster.admin(cluster.leader().await).await;
@@ -92,7 +92,8 @@ async fn nodes_that_restart_at_other_addresses_find_each_other() {
             .await;
         assert_eq!(reply.unwrap(), Decision::Commit);
     }
-    // A single node moves: the configurations of the other nodes have its old address, and the leader has changed meanwhile.
+    // A single node moves: the configurations of the other nodes have its old address, and the leader has
+    // changed meanwhile.
     let former = cluster.leader().await;
     let moved = (former + 1) % 3;
     cluster.stop_node(moved).await;
@@ -176,7 +177,8 @@ async fn register_despite_a_stale_name(cluster: &mut TestCluster, follower: usiz
     let mut client = cluster.coordinator(follower).await;
     let request = registration("a", "127.0.0.1:9");
     *names.0.lock().unwrap() = Some(wrong);
-    // The follower forwards this call to the wrong node, which refuses it unless a stall has made that node the leader.
+    // The follower forwards this call to the wrong node, which refuses it unless a stall has made that node
+    // the leader.
     drop(client.register(request.clone()).await);
     *names.0.lock().unwrap() = None;
     until_known(async || client.register(request.clone()).await)

@@ -94,7 +94,8 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
         };
         let reason = until_refused(async || client.clone().commit(commit.clone()).await).await;
         assert_eq!(reason, ErrorReason::UnknownParticipant);
-        // A participant may inquire only about its own transactions, and only if their other members are registered.
+        // A participant may inquire only about its own transactions, and only if their other members are
+        // registered.
         for (members, reason) in [(["b", "c"], "MALFORMED"), (["a", "ghost"], "UNKNOWN_PARTICIPANT")] {
             let question = inquiry(transaction, &members);
             let result = eventually("an answer", async || {
@@ -268,7 +269,8 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
         operation: Some(String::new()),
     })
     .await;
-    // This request also uses `a`, because once the vote of `a` is overdue, a transaction without `a` would be admitted despite the limit.
+    // This request also uses `a`, because once the vote of `a` is overdue, a transaction without `a` would be
+    // admitted despite the limit.
     let refused = new_transaction();
     let error = cluster.submit_at(0, refused, &[(&a, "")]).await.unwrap_err();
     assert_eq!(reason_of(&error), Some(ErrorReason::Overloaded));
@@ -294,8 +296,8 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let mut client = cluster.coordinator(0).await;
-    // The scenario is repeated after a disk stall, because a call then ends with an unknown outcome, and the metrics do not count its
-    // retry.
+    // The scenario is repeated after a disk stall, because a call then ends with an unknown outcome, and the
+    // metrics do not count its retry.
     let (times, deltas) = retry_if_slow(Duration::from_secs(4), async || {
         let begun = Instant::now();
         let submit = async |transaction, vote| {
@@ -442,7 +444,8 @@ async fn a_leader_without_a_majority_shows_that_it_knows_no_leader() {
     .await;
 }
 
-/// Checks the highest value in a panel of the dashboard after ten minutes. `series` has samples for each minute, in promtool's notation.
+/// Checks the highest value in a panel of the dashboard after ten minutes. `series` has samples for each
+/// minute, in promtool's notation.
 fn check_panel(title: &str, series: &[(&str, &str)], expected: u32) {
     let dashboard = include_str!("../../../deploy/monitoring/dashboard.json");
     let dashboard: Value = serde_json::from_str(dashboard).unwrap();
@@ -473,7 +476,8 @@ fn the_dashboard_shows_a_cluster_without_a_leader() {
     let b = "unanimo_coordinator_is_leader{cluster='b'}";
     check_panel("Leaders", &[(a, "1x10"), (b, "1x10")], 1);
     check_panel("Leaders", &[(a, "1x10"), (b, "0+0x10")], 0);
-    // The query must return 0 for a stale series, because Grafana would otherwise show the last value in its time range.
+    // The query must return 0 for a stale series, because Grafana would otherwise show the last value in its
+    // time range.
     check_panel("Leaders", &[(a, "1x5 stale")], 0);
 }
 

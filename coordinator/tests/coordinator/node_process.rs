@@ -1,6 +1,7 @@
 //! A process of `unanimo serve`: its start, log, signals and exit. The caller writes the configuration.
 //!
-//! These tests cannot use `unanimo-harness`, because it depends on the coordinator and `core/tests/layering` forbids the reverse edge.
+//! These tests cannot use `unanimo-harness`, because it depends on the coordinator and `core/tests/layering`
+//! forbids the reverse edge.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,7 +9,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use crate::cluster::eventually;
 
-/// Killed on drop, and prints its log if the test has failed. Declare it before its folder in a struct, so that it is dropped first.
+/// Killed on drop, and prints its log if the test has failed. Declare it before its folder in a struct, so
+/// that it is dropped first.
 pub(crate) struct NodeProcess {
     child: Child,
     log: PathBuf,
@@ -31,7 +33,8 @@ impl NodeProcess {
         Self::start_with(&[], config, |command| command)
     }
 
-    /// As [`start`](Self::start), with a change to the command. A `wrapper` must `exec` its arguments, so that signals reach the node.
+    /// As [`start`](Self::start), with a change to the command. A `wrapper` must `exec` its arguments, so
+    /// that signals reach the node.
     pub(crate) fn start_with(
         wrapper: &[&str],
         config: &Path,
@@ -54,7 +57,8 @@ impl NodeProcess {
         fs::read_to_string(&self.log).unwrap()
     }
 
-    /// Waits for this text and returns the whole log. A background thread writes the log, so it may lag behind the node's replies.
+    /// Waits for this text and returns the whole log. A background thread writes the log, so it may lag
+    /// behind the node's replies.
     pub(crate) async fn until_logged(&self, text: &str) -> String {
         eventually(&format!("the log line {text:?}"), async || {
             Some(self.log()).filter(|log| log.contains(text))

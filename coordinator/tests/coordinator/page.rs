@@ -16,8 +16,8 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use unanimo_coordinator::LocalPage;
 use unanimo_core::Vote;
-use unanimo_proto::transport::{Connector as _, TcpConnector, TlsConnector};
 use unanimo_proto::v1::{self, branch_status::State, lock_holder::Holder};
+use unanimo_transport::{Connector as _, TcpConnector, TlsConnector};
 
 use crate::authority::Authority;
 use crate::binary::{Processes, until};
@@ -211,7 +211,8 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
             (t, submitted) = submit();
         }
         let text = browser.text();
-        // The page must escape the HTML in the session's name, because a participant could otherwise inject a script.
+        // The page must escape the HTML in the session's name, because a participant could otherwise inject a
+        // script.
         text.contains(&t.to_string()) && text.contains(&format!("waits for a lock that {session} holds"))
     });
     if let Some(folder) = screenshot_folder() {
@@ -231,7 +232,8 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     assert!(status.contains("404"), "{status}");
 }
 
-/// Sends a request to a node over TLS, and returns the response. Retries, because a handshake may time out on a busy machine.
+/// Sends a request to a node over TLS, and returns the response. Retries, because a handshake may time out on
+/// a busy machine.
 async fn ask(connector: &TlsConnector, address: &str, request: impl Fn() -> Request<Body>) -> Response<Body> {
     eventually("an answer", async || {
         let channel = connector.channel(address).unwrap();
@@ -277,8 +279,8 @@ async fn every_node_serves_the_page_to_operators_only() {
     }
 }
 
-/// Cross-site request forgery: a script of any site may send an empty message as `text/plain`, and the browser presents the operator's
-/// certificate.
+/// Cross-site request forgery: a script of any site may send an empty message as `text/plain`, and the
+/// browser presents the operator's certificate.
 async fn assert_csrf_is_refused(operator: &TlsConnector, address: &str) {
     for (kind, expected) in [("text/plain", "7"), ("application/grpc", "0")] {
         let request = || {

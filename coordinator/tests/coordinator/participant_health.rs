@@ -1,5 +1,5 @@
-//! The health of participants as operators see it: one warning when a participant fails, its state in the status, and one log line when it
-//! recovers.
+//! The health of participants as operators see it: one warning when a participant fails, its state in the
+//! status, and one log line when it recovers.
 //!
 //! Each test and its nodes run on one thread, which separates their logs and metrics.
 
@@ -96,8 +96,8 @@ async fn a_participant_that_is_down_is_logged_once_with_the_cause_and_once_after
     assert_eq!(recoveries, 1);
 }
 
-/// Starts a participant while transactions wait for it. Returns the time from their submission to the last reply, the participant's last
-/// error, and how often its recovery was logged.
+/// Starts a participant while transactions wait for it. Returns the time from their submission to the last
+/// reply, the participant's last error, and how often its recovery was logged.
 async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
     let (log, metrics) = (Log::start(), TestMetrics::start());
     let mut cluster = TestCluster::start(1).await;
@@ -107,7 +107,8 @@ async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
     registered.await.unwrap();
     let known = until_health(&cluster, Health::Unspecified).await;
     assert_eq!(known.last_error, "", "the participant has not been called");
-    // This participant only supplies the name for the requests. Nothing listens at the registered address yet.
+    // This participant only supplies the name for the requests. Nothing listens at the registered address
+    // yet.
     let named = TestParticipant::start_unregistered("bank").await;
     let begun = Instant::now();
     let submitted: Vec<_> = (0..20).map(|_| submit(&client, &named, 60_000)).collect();

@@ -10,7 +10,8 @@ use crate::cluster::{
 };
 use crate::initiator::submit_until_decided;
 
-/// The election timeout is long, so that the followers elect no other leader before the test has queried one of them.
+/// The election timeout is long, so that the followers elect no other leader before the test has queried one
+/// of them.
 const ELECTION_MS: (u64, u64) = (30_000, 60_000);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -35,7 +36,8 @@ async fn why_names_a_paused_leader_as_the_cause() {
         cluster: "demo".to_owned(),
         ..submit_request(t, &[(&bank, "x")])
     };
-    // The request is retried, because a new leader refuses transactions until it has read the clocks of a majority.
+    // The request is retried, because a new leader refuses transactions until it has read the clocks of a
+    // majority.
     submit_until_decided(&client, request.clone());
     bank.until_received(&ReceivedMessage::prepare(t, Some("x"))).await;
 

@@ -163,7 +163,8 @@ async fn probes_see_liveness_and_readiness() {
 async fn log_status_and_metrics_warn_of_plain_text_beyond_loopback() {
     let metrics = format!("127.0.0.1:{}", free_port());
     let keys = format!("metrics_address = \"{metrics}\"");
-    // `127.1` resolves to loopback, but the node does not recognise this spelling, so it warns although no other machine can reach it.
+    // `127.1` resolves to loopback, but the node does not recognise this spelling, so it warns although no
+    // other machine can reach it.
     for (host, expects_warning) in [("127.1", true), ("127.0.0.1", false)] {
         let node = Node::start_at(host, "", &format!("{keys}\nallow_plain_text = true"), "");
         node.until_it_leads().await;
@@ -353,7 +354,8 @@ async fn a_second_signal_kills_a_node_that_is_stopping() {
     assert_eq!(ended.signal(), Some(15));
 }
 
-/// Sends two signals to a node with a call in flight. Returns the time between them, and the node's exit status.
+/// Sends two signals to a node with a call in flight. Returns the time between them, and the node's exit
+/// status.
 async fn signal_twice() -> (Duration, ExitStatus) {
     let mut node = Node::start("");
     node.until_it_leads().await;

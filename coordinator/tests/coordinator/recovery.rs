@@ -329,7 +329,8 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         "{statement}"
     );
     run_ok(&accepted);
-    // The lost majority may have decided these transactions before the new node started, and participants may know the decisions.
+    // The lost majority may have decided these transactions before the new node started, and participants may
+    // know the decisions.
     let [unsure, refusing, committed, aborted, retried] = [(); 5].map(|()| new_transaction());
     let (node, mut client) = start(&config).await;
     assert!(is_committed(&mut client, known).await);
@@ -508,6 +509,7 @@ async fn recover_reads_the_survivor_in_the_environment_of_the_new_node() {
     })
     .await;
     assert!(stderr.contains("UNANIMO_DATA replaces"), "{stderr}");
-    // The command writes to the folder in `UNANIMO_DATA`, which is the one that the node will use in this environment.
+    // The command writes to the folder in `UNANIMO_DATA`, which is the one that the node will use in this
+    // environment.
     assert!(new.join("formed").exists() && !folder.path().join("elsewhere").exists());
 }

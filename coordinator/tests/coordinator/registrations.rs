@@ -145,7 +145,8 @@ async fn new_names_past_the_limit_are_refused_and_known_ones_keep_working() {
         assert!(error.message().contains("limits.participants"), "{error}");
         assert!(retry_after(error).is_some_and(|delay| delay > Duration::ZERO));
     }
-    // Near the limit a registration may be refused because of others in flight. Retries fill the remaining slots.
+    // Near the limit a registration may be refused because of others in flight. Retries fill the remaining
+    // slots.
     let mut client = cluster.coordinator(0).await;
     for n in 0..40 {
         let _ = client.register(register_request(&format!("new-{n}"), 1)).await;
@@ -174,7 +175,8 @@ async fn many_participants_are_reported_in_pages_and_omitted_between_nodes() {
         };
         admin.get_status(request).await.map(tonic::Response::into_inner)
     };
-    // Nodes poll each other's status to learn clocks and the leader. That form of the status omits the participants.
+    // Nodes poll each other's status to learn clocks and the leader. That form of the status omits the
+    // participants.
     let small = ask(true, "").await.unwrap();
     assert!(small.participants.is_empty() && !small.more_participants);
     assert!(small.wall_clock_unix_ms > 0 && small.ready);
@@ -190,8 +192,8 @@ async fn many_participants_are_reported_in_pages_and_omitted_between_nodes() {
     assert_eq!(lines.count(), 1001);
 }
 
-/// Initiators treat `UnknownParticipant` as final, so a leader without a quorum must not return it: a later leader may know the
-/// participant.
+/// Initiators treat `UnknownParticipant` as final, so a leader without a quorum must not return it: a later
+/// leader may know the participant.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_a_quorum_reports_no_unknown_participant() {
     let mut cluster = TestCluster::start_with_short_elections().await;

@@ -87,8 +87,8 @@ async fn ids_older_than_the_window_are_refused_by_every_node() {
             assert_eq!(reason_of(&again), Some(ErrorReason::Expired), "{again}");
             assert!(again.message().contains(&transaction.to_string()), "{again}");
         }
-        // For a member in doubt, a closed id without a record means Abort, because the cluster keeps every commit that the member has not
-        // acknowledged.
+        // For a member in doubt, a closed id without a record means Abort, because the cluster keeps every
+        // commit that the member has not acknowledged.
         let inquiry = Inquiry {
             transaction: never_seen,
             request_hash: request_hash(&branches),
@@ -194,7 +194,8 @@ async fn a_clock_that_jumps_by_a_day_closes_no_id_and_refuses_none() {
     }
 }
 
-/// Starts five nodes, and stops all but one follower after it has applied a cluster time. Returns that follower.
+/// Starts five nodes, and stops all but one follower after it has applied a cluster time. Returns that
+/// follower.
 async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
     let retention = format!("[retention]\nwindow_seconds = {window_seconds}\n");
     let mut cluster = TestCluster::start_with(5, &retention).await;
@@ -206,7 +207,8 @@ async fn cut_off_follower(window_seconds: u64) -> (TestCluster, usize) {
     for step in 2..=5 {
         cluster.stop_node((leader + step) % 5).await;
     }
-    // An earlier election may have chosen the follower, which then leads until it notices that it has no quorum.
+    // An earlier election may have chosen the follower, which then leads until it notices that it has no
+    // quorum.
     eventually("no leader", async || {
         (!cluster.poll_status(alone).await?.ready).then_some(())
     })

@@ -1,11 +1,12 @@
-//! Clients and the commands of operators refuse a node whose certificate is revoked, although that node does not tell them.
+//! Clients and the commands of operators refuse a node whose certificate is revoked, although that node does
+//! not tell them.
 
 use unanimo_client::{Client, Credentials};
 use unanimo_core::error_chain;
-use unanimo_proto::certificate::Certificate;
-use unanimo_proto::revocations::learn;
-use unanimo_proto::transport::{Connector as _, PlainText, TlsConnector, certificate_refused};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_transport::certificate::Certificate;
+use unanimo_transport::revocations::learn;
+use unanimo_transport::{Connector as _, PlainText, TlsConnector, certificate_refused};
 
 use crate::authority::Authority;
 use crate::binary::unanimo;
@@ -56,7 +57,8 @@ async fn clients_and_commands_refuse_a_revoked_node() {
     .await;
     cluster.stop_node(0).await;
     revoke(&cluster, false).await;
-    // A node's handshakes follow its table with a delay, during which the leader would still replicate to the first node.
+    // A node's handshakes follow its table with a delay, during which the leader would still replicate to the
+    // first node.
     let revoked = TlsConnector::new(Credentials::open(certificates).unwrap(), PlainText::Refused);
     for address in &nodes[1..] {
         eventually("a refused handshake", async || {

@@ -1,5 +1,5 @@
-//! Checks every cell of the access policy against real nodes. The `certificates` module checks that the table in docs/security.md matches
-//! the policy.
+//! Checks every cell of the access policy against real nodes. The `certificates` module checks that the table
+//! in docs/operations/security.md matches the policy.
 
 use bytes::{Buf as _, BufMut as _};
 use http::uri::PathAndQuery;
@@ -9,17 +9,17 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_core::access::{Access, Call, RoleKind};
-use unanimo_proto::transport::Connector as _;
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::{definite, never_sent, v1};
+use unanimo_transport::Connector as _;
 
 use crate::authority::Authority;
 use crate::cluster::{
     TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
 };
 
-/// The callers: the role's kind, the role in the certificate, and whether the caller marks its calls as forwarded. The participant is
-/// `bank-north`, which is also the only participant that the client may use.
+/// The callers: the role's kind, the role in the certificate, and whether the caller marks its calls as
+/// forwarded. The participant is `bank-north`, which is also the only participant that the client may use.
 const CALLERS: [(RoleKind, &str, bool); 5] = [
     (RoleKind::Node, "node/2", false),
     (RoleKind::Node, "node/2", true),
@@ -28,8 +28,8 @@ const CALLERS: [(RoleKind, &str, bool); 5] = [
     (RoleKind::Operator, "operator/alice", false),
 ];
 
-/// Makes each call in each role at each node, once for the caller's own node or participant and once for a foreign one. A permitted call
-/// can still fail for other reasons.
+/// Makes each call in each role at each node, once for the caller's own node or participant and once for a
+/// foreign one. A permitted call can still fail for other reasons.
 pub(crate) async fn check_permission_matrix(
     cluster: &TestCluster,
     authority: &Authority,
@@ -40,7 +40,8 @@ pub(crate) async fn check_permission_matrix(
         for index in 0..3 {
             let channel = connector.channel(&cluster.address(index)).unwrap();
             for &call in Call::ALL {
-                // Skips the `Coordinator` calls, which a node may forward for any caller, including one that uses plain text.
+                // Skips the `Coordinator` calls, which a node may forward for any caller, including one that
+                // uses plain text.
                 if forwards && path(call).path().starts_with("/unanimo.v1.Coordinator/") {
                     continue;
                 }
@@ -70,7 +71,8 @@ pub(crate) async fn check_permission_matrix(
     }
 }
 
-/// A message that names this node or participant. Empty if the permission does not depend on names in the message.
+/// A message that names this node or participant. Empty if the permission does not depend on names in the
+/// message.
 fn message(call: Call, cluster: &TestCluster, node: u64, bank: &TestParticipant) -> Vec<u8> {
     let (name, transaction) = ("test".to_owned(), new_transaction());
     let submit = submit_request(transaction, &[(bank, "debit")]);
@@ -145,7 +147,8 @@ async fn ask(channel: &Channel, call: Call, message: Vec<u8>, forwards: bool) ->
     }
 }
 
-/// The request path for a call. If the call stands for a whole service, this is the path of one of its methods.
+/// The request path for a call. If the call stands for a whole service, this is the path of one of its
+/// methods.
 fn path(call: Call) -> PathAndQuery {
     let path = match call {
         Call::Raft => "/unanimo.internal.v1.Raft/Vote".to_owned(),

@@ -4,8 +4,8 @@ use std::fs;
 
 use tonic::Code;
 use unanimo_proto::describe;
-use unanimo_proto::transport::{Connector as _, Credentials, PlainText, TlsConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_transport::{Connector as _, Credentials, PlainText, TlsConnector};
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{eventually, free_port, new_transaction, until_known};
@@ -62,7 +62,8 @@ async fn no_log_error_or_metric_shows_a_key_or_an_operation() {
     })
     .await;
 
-    // Without line breaks a PEM parser takes the whole key for the name of a section, which its error could quote.
+    // Without line breaks a PEM parser takes the whole key for the name of a section, which its error could
+    // quote.
     let key = fs::read_to_string(certificates.join("tls.key")).unwrap();
     fs::write(certificates.join("tls.key"), key.replace('\n', "")).unwrap();
     node.process.until_logged("certificates not reloaded").await;

@@ -263,8 +263,8 @@ async fn a_lost_clusters_transaction_is_not_presumed_aborted() {
     );
 }
 
-/// The lost cluster may still have been running after its replacement first started, so it may have decided any transaction that began
-/// before `AcceptParticipants`.
+/// The lost cluster may still have been running after its replacement first started, so it may have decided
+/// any transaction that began before `AcceptParticipants`.
 #[tokio::test]
 async fn a_transaction_from_before_the_acceptance_of_participants_may_be_lost() {
     let cluster = TestCluster::start(1).await;
@@ -286,8 +286,8 @@ async fn a_transaction_from_before_the_acceptance_of_participants_may_be_lost() 
         resolved.unwrap_err().message().to_owned()
     };
     assert!(refusal().await.contains("did not begin in a lost cluster"));
-    // The command protects only ids older than the time at which it runs. It is repeated, because the first run may fall in the same
-    // millisecond as the id.
+    // The command protects only ids older than the time at which it runs. It is repeated, because the first
+    // run may fall in the same millisecond as the id.
     eventually("the protection of the transaction", async || {
         let request = v1::AcceptParticipantsRequest {
             identity: "1".repeat(32),

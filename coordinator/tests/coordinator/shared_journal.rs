@@ -1,5 +1,5 @@
-//! A participant whose journal is shared by several processes, each at its own address: while one of them answers, no transaction waits
-//! for the others.
+//! A participant whose journal is shared by several processes, each at its own address: while one of them
+//! answers, no transaction waits for the others.
 
 use std::sync::mpsc;
 use std::thread;
@@ -50,7 +50,8 @@ impl Process {
                 let Some(runtime) = self.runtime.take() else {
                     return;
                 };
-                // Shuts the runtime down on another thread, because the current thread may itself be driving a runtime.
+                // Shuts the runtime down on another thread, because the current thread may itself be driving
+                // a runtime.
                 let dying = thread::spawn(move || runtime.shutdown_timeout(Duration::from_secs(60)));
                 dying.join().unwrap();
             }
@@ -147,9 +148,10 @@ async fn status_of(cluster: &TestCluster, name: &str) -> v1::ParticipantStatus {
     known.into_iter().find(|known| known.participant == name).unwrap()
 }
 
-/// Runs a scenario in which the coordinator must fail over to another process without backing off. The scenario returns the participant's
-/// last error, which the coordinator sets when it backs off. A run with an error is retried, because a machine stall may be the cause. The
-/// error of a late vote is tolerated, because the coordinator takes two seconds to detect that a process hangs.
+/// Runs a scenario in which the coordinator must fail over to another process without backing off. The
+/// scenario returns the participant's last error, which the coordinator sets when it backs off. A run with an
+/// error is retried, because a machine stall may be the cause. The error of a late vote is tolerated, because
+/// the coordinator takes two seconds to detect that a process hangs.
 async fn without_backoff(mut scenario: impl AsyncFnMut() -> String) {
     let mut attempts = Attempts::start();
     loop {

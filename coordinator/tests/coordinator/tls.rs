@@ -1,4 +1,5 @@
-//! A cluster with TLS: the permissions of each role, including forwarded calls, and the migration from plain text.
+//! A cluster with TLS: the permissions of each role, including forwarded calls, and the migration from plain
+//! text.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,9 +8,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Config, RunError, run};
 use unanimo_core::Decision;
-use unanimo_proto::transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 use unanimo_proto::{Outcome, definite, never_sent};
+use unanimo_transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector};
 
 use crate::authority::{Authority, Validity};
 use crate::cluster::{
@@ -44,7 +45,8 @@ async fn submit_in_plain_text(cluster: &TestCluster, index: usize, to: &TestPart
     submit(&channel, &[(to, "debit")]).await.unwrap()
 }
 
-/// Submits the same request under this key, with a new id. Returns the transaction bound to the idempotency key.
+/// Submits the same request under this key, with a new id. Returns the transaction bound to the idempotency
+/// key.
 async fn submit_with_key(channel: &Channel, key: &str, to: &TestParticipant) -> String {
     let mut client = CoordinatorClient::new(channel.clone());
     eventually("an outcome", async || {
@@ -57,7 +59,8 @@ async fn submit_with_key(channel: &Channel, key: &str, to: &TestParticipant) -> 
     .await
 }
 
-/// Returns the transactions of two keys. The first key was used in plain text, the second by `client/billing` with its certificate.
+/// Returns the transactions of two keys. The first key was used in plain text, the second by `client/billing`
+/// with its certificate.
 async fn use_keys_while_plain_text_is_accepted(
     cluster: &TestCluster,
     billing: &Channel,
@@ -174,8 +177,8 @@ async fn every_node_enforces_roles_and_a_rolling_restart_disables_plain_text() {
         });
         assert_eq!(decided.await, Decision::Commit);
         if index == 0 {
-            // Makes the restarted node the leader. It requires TLS, but the other nodes still accept plain-text calls and forward them to
-            // it.
+            // Makes the restarted node the leader. It requires TLS, but the other nodes still accept
+            // plain-text calls and forward them to it.
             eventually("the first node leads", async || {
                 let leader = cluster.leader().await;
                 let mut admin = AdminClient::new(operator[leader].clone());

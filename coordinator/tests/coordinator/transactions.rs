@@ -274,7 +274,8 @@ async fn an_abort_that_overtakes_its_request_ends_the_voting_and_can_be_settled(
         });
         tokio::try_join!(abort, submit).ok()?;
         let is_before_deadline = began.elapsed() < voting_timeout;
-        // If the abort had arrived second, it would record the request's hash, and this different request would be refused.
+        // If the abort had arrived second, it would record the request's hash, and this different request
+        // would be refused.
         let other = submitting.submit(submit_request(transaction, &[(&gone, "y")]));
         other.await.ok()?;
         // If the abort had been recorded before the request arrived, it would not be delivered to the member.
@@ -350,8 +351,8 @@ async fn a_member_that_acknowledged_is_removed_while_another_is_unreachable() {
         Err(error) => error.to_string().contains("is not registered").then_some(()),
     })
     .await;
-    // The removed participant's acknowledgement must be recorded. Otherwise the next leader would redeliver the decision to it, and the
-    // transaction would never end.
+    // The removed participant's acknowledgement must be recorded. Otherwise the next leader would redeliver
+    // the decision to it, and the transaction would never end.
     let leader = cluster.leader().await;
     cluster.stop_node(leader).await;
     away.change(|away| away.acknowledges = true);

@@ -48,8 +48,8 @@ async fn commit(cluster: &TestCluster, count: usize, members: &[&TestParticipant
     initiators.join_all().await.into_iter().flatten().collect()
 }
 
-/// Waits until the participant has received a Commit of each transaction, not counting the first `skipped` Commits. Fails if
-/// there is no progress for a minute.
+/// Waits until the participant has received a Commit of each transaction, not counting the first `skipped`
+/// Commits. Fails if there is no progress for a minute.
 async fn until_committed(participant: &TestParticipant, skipped: usize, transactions: &BTreeSet<String>) {
     let (mut known, mut deadline) = (0, Instant::now() + TIMEOUT);
     loop {
@@ -87,8 +87,8 @@ async fn until_all_acknowledged(cluster: &TestCluster) {
     .await;
 }
 
-/// Retries a scenario until it reports no duplicate delivery to a reachable member. A stall of the disk may lose an
-/// acknowledgement, and then the coordinator redelivers the decision.
+/// Retries a scenario until it reports no duplicate delivery to a reachable member. A stall of the disk may
+/// lose an acknowledgement, and then the coordinator redelivers the decision.
 async fn without_redeliveries(mut scenario: impl AsyncFnMut() -> usize) {
     let mut attempts = Attempts::start();
     loop {
@@ -102,12 +102,14 @@ async fn without_redeliveries(mut scenario: impl AsyncFnMut() -> usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_member_gets_few_calls_and_its_backlog_drains_quickly() {
-    // The periodic sweep alone would exceed this limit, because it redelivers only a part of the decisions every two seconds.
+    // The periodic sweep alone would exceed this limit, because it redelivers only a part of the decisions
+    // every two seconds.
     let limit = Duration::from_secs(20);
     without_redeliveries(async || retry_if_slow(limit, deliver_after_an_outage).await).await;
 }
 
-/// Returns how long a member needs to receive all decisions after its outage, and how many decisions the other member received twice.
+/// Returns how long a member needs to receive all decisions after its outage, and how many decisions the
+/// other member received twice.
 async fn deliver_after_an_outage() -> (Duration, usize) {
     // Exceeds the coordinator's in-memory queue for one member.
     const COMMITS: usize = 3000;
@@ -122,7 +124,8 @@ async fn deliver_after_an_outage() -> (Duration, usize) {
     transactions.extend(commit(&cluster, COMMITS, &[&a, &b]).await);
     until_committed(&a, 0, &transactions).await;
     let (calls, seconds) = (commits(&b).len(), gone.elapsed().as_secs_f64());
-    // A few probes at the beginning, then two a second. Each initiator may have one more call in flight before the first one fails.
+    // A few probes at the beginning, then two a second. Each initiator may have one more call in flight
+    // before the first one fails.
     let max_calls = 6.0 + 64.0 + 3.0 * seconds;
     assert!((calls as f64) < max_calls, "{calls} calls in {seconds} s");
     let back = Instant::now();
@@ -166,7 +169,8 @@ async fn decisions_for_an_unreachable_member_do_not_delay_others_after_a_restart
     until_committed(&back, received, &transactions).await;
 }
 
-/// R14: a decision beyond `limits.completing` waits in the table, and is later redelivered only to the member that was unreachable.
+/// R14: a decision beyond `limits.completing` waits in the table, and is later redelivered only to the member
+/// that was unreachable.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_member_causes_no_redelivery_to_others() {
     without_redeliveries(deliver_beyond_the_limit).await;

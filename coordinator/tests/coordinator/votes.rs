@@ -23,7 +23,8 @@ async fn outcome_at(
     reply.unwrap().into_inner().known.unwrap()
 }
 
-/// The longest stall that a scenario tolerates. After a longer one, the leader or its successor retries calls to participants.
+/// The longest stall that a scenario tolerates. After a longer one, the leader or its successor retries calls
+/// to participants.
 const STALL: Duration = Duration::from_secs(2);
 
 /// The messages that the participant has received about a transaction.

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-/// Defines the calls, each with the path of its gRPC method, or with the common prefix of a service's methods.
+/// Defines the calls, each with the path of its gRPC method, or with the common prefix of a service's
+/// methods.
 macro_rules! calls {
     ($($(#[$doc:meta])* $call:ident $path:literal,)*) => {
-        /// An entry of the access policy: one gRPC method, or a whole service if all its methods have the same callers.
+        /// An entry of the access policy: one gRPC method, or a whole service if all its methods have the
+        /// same callers.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Call {
             $($(#[$doc])* $call,)*
@@ -71,7 +73,8 @@ calls! {
     RevokeCertificate "/unanimo.v1.Admin/RevokeCertificate",
     /// Aborts a transaction that waits for votes.
     AbortVoting "/unanimo.v1.Admin/AbortVoting",
-    /// Ends a branch whose decision an operator has applied by hand, or stops the delivery of an abort to a member.
+    /// Ends a branch whose decision an operator has applied by hand, or stops the delivery of an abort to a
+    /// member.
     SettleBranch "/unanimo.v1.Admin/SettleBranch",
     /// The transactions that have not ended.
     GetTransactions "/unanimo.v1.Admin/GetTransactions",
@@ -94,8 +97,8 @@ calls! {
 impl Call {
     /// The call for a request path, such as `/unanimo.v1.Coordinator/Submit`.
     ///
-    /// None for a method that this version lacks, and for a method of another service on a participant's port. Only the server can
-    /// distinguish the two: a coordinator answers both with `UNIMPLEMENTED`.
+    /// None for a method that this version lacks, and for a method of another service on a participant's
+    /// port. Only the server can distinguish the two: a coordinator answers both with `UNIMPLEMENTED`.
     pub fn of_path(path: &str) -> Option<Self> {
         let is_at = |call: &Self| {
             let known = call.path();
@@ -104,7 +107,8 @@ impl Call {
         Self::ALL.iter().copied().find(is_at)
     }
 
-    /// Whether this is an operator's command, which the audit trail records: every method of `Admin` except queries and `RecordCommand`.
+    /// Whether this is an operator's command, which the audit trail records: every method of `Admin` except
+    /// queries and `RecordCommand`.
     pub fn is_command(self) -> bool {
         let is_exempt = matches!(
             self,

@@ -1,4 +1,4 @@
-//! The access policy: the calls that each role may make. `docs/security.md` shows the same table.
+//! The access policy: the calls that each role may make. `docs/operations/security.md` shows the same table.
 
 use thiserror::Error;
 
@@ -10,8 +10,8 @@ use crate::ParticipantId;
 pub enum Access {
     /// Never.
     Never,
-    /// Only for the names in the caller's role: a participant or a node may name only itself, and a client only the participants that it
-    /// may use.
+    /// Only for the names in the caller's role: a participant or a node may name only itself, and a client
+    /// only the participants that it may use.
     Own,
     /// Always.
     Always,
@@ -36,8 +36,8 @@ pub enum Server {
     Participant(ParticipantId),
 }
 
-/// The server's certificate has a different role than the caller expects. The error is definite, because the caller must send nothing to
-/// this server.
+/// The server's certificate has a different role than the caller expects. The error is definite, because the
+/// caller must send nothing to this server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the server is {found}, not {expected}: check the address, and which certificate the server uses")]
 pub struct WrongServer {
@@ -57,7 +57,8 @@ impl Call {
             // `unanimo status` also runs with the certificate of a node.
             Self::GetRevocations => [Always, Never, Always, Always],
             Self::Register | Self::Inquire => [Never, Own, Never, Never],
-            // Nodes make these calls to read each other's clocks, to find the leader, and to collect the data of the web page.
+            // Nodes make these calls to read each other's clocks, to find the leader, and to collect the data
+            // of the web page.
             Self::GetStatus | Self::GetTransactions => [Always, Never, Never, Always],
             // A node that has moved corrects its address.
             Self::AddNode => [Own, Never, Never, Always],
@@ -87,7 +88,8 @@ impl Call {
         }
     }
 
-    /// Checks the role alone, before the message is read. A call with [`Access::Own`] must be checked again with the names in the message.
+    /// Checks the role alone, before the message is read. A call with [`Access::Own`] must be checked again
+    /// with the names in the message.
     ///
     /// # Errors
     ///
@@ -100,8 +102,8 @@ impl Call {
             .into_iter()
             .filter(|kind| self.access(*kind) != Access::Never);
         let allowed: Vec<_> = allowed.map(RoleKind::as_str).collect();
-        // The remedy suggests the last allowed role. If nodes and operators are both allowed, that role is `operator`, because operators
-        // lack a certificate more often than nodes do.
+        // The remedy suggests the last allowed role. If nodes and operators are both allowed, that role is
+        // `operator`, because operators lack a certificate more often than nodes do.
         let example = allowed.last().copied().unwrap_or_default();
         let remedy = format!("use a certificate for that role: create one with `unanimo cert {example}`");
         Err(self.forbidden(role, allowed.join(" or "), remedy))

@@ -16,12 +16,13 @@ const MAX_BYTES: usize = 2048;
 /// Maximum length of the URI that an error quotes.
 const SHOWN_CHARACTERS: usize = 300;
 
-/// A role in a cluster, written as a SPIFFE ID: `spiffe://demo/node/1`, `spiffe://demo/participant/bank-north`,
-/// `spiffe://demo/operator/alice`, `spiffe://demo/client/billing`.
+/// A role in a cluster, written as a SPIFFE ID: `spiffe://demo/node/1`,
+/// `spiffe://demo/participant/bank-north`, `spiffe://demo/operator/alice`, `spiffe://demo/client/billing`.
 ///
-/// The URI of a restricted client also lists the participants that it may use: `spiffe://demo/client/billing/may-use/bank-north`. The list
-/// is part of this URI because SPIFFE allows only one URI in a certificate. In this form every tool shows the restriction, every
-/// certificate authority can issue it, and a version that does not know the syntax refuses the certificate instead of ignoring the
+/// The URI of a restricted client also lists the participants that it may use:
+/// `spiffe://demo/client/billing/may-use/bank-north`. The list is part of this URI because SPIFFE allows only
+/// one URI in a certificate. In this form every tool shows the restriction, every certificate authority can
+/// issue it, and a version that does not know the syntax refuses the certificate instead of ignoring the
 /// restriction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Principal {
@@ -62,7 +63,8 @@ impl Principal {
     ///
     /// # Errors
     ///
-    /// The URI is too long, because the client lists many participants; or the role is invalid: node 0, or a client with an empty list.
+    /// The URI is too long, because the client lists many participants; or the role is invalid: node 0, or a
+    /// client with an empty list.
     pub fn new(cluster: ClusterId, role: Role) -> Result<Self, PrincipalError> {
         let principal = Self { cluster, role };
         let uri = principal.to_string();

@@ -125,7 +125,8 @@ impl fmt::Display for Role {
     }
 }
 
-/// Accepts only the canonical spelling of a node id. It rejects `+1` and `01`, which `str::parse` would read as 1.
+/// Accepts only the canonical spelling of a node id. It rejects `+1` and `01`, which `str::parse` would read
+/// as 1.
 fn parse_node(text: &str) -> Result<u64, RoleError> {
     let node = text.parse().ok();
     let node = node.filter(|node: &u64| *node > 0 && node.to_string() == text);

@@ -22,7 +22,8 @@ pub struct SerialError {
     text: String,
 }
 
-/// Normalizes to whole bytes without leading zero bytes, in upper case. Some tools write colons and lower case.
+/// Normalizes to whole bytes without leading zero bytes, in upper case. Some tools write colons and lower
+/// case.
 impl FromStr for SerialNumber {
     type Err = SerialError;
 

@@ -1,9 +1,11 @@
 //! Interactive branches: the application sends operations one by one, before a coordinator requests the vote.
 //!
-//! Joined work is neither durable nor promised: it is lost in a crash, and released at its deadline or when one of its operations
-//! is refused. Only a `Prepare` turns it into a promise, after the resource manager's vote.
+//! Joined work is neither durable nor promised: it is lost in a crash, and released at its deadline or when
+//! one of its operations is refused. Only a `Prepare` turns it into a promise, after the resource manager's
+//! vote.
 //!
-//! A branch takes each operation of a numbered call once, and promises only the work that the initiator's [`Receipt`] names (R9).
+//! A branch takes each operation of a numbered call once, and promises only the work that the initiator's
+//! [`Receipt`] names (R9).
 
 use smallvec::smallvec;
 
@@ -39,7 +41,8 @@ fn interrupt(done: Option<Work>, reason: &str, mut then: BranchEffects) -> Trans
     (Phase::Interrupted { done, reason }, then)
 }
 
-/// Whether the operation is the next one of its call. A repeated call starts with an operation that the branch already has.
+/// Whether the operation is the next one of its call. A repeated call starts with an operation that the
+/// branch already has.
 fn is_next(receipt: Option<&Receipt>, id: Option<&OperationId>) -> bool {
     let Some(id) = id else {
         return true;
@@ -90,7 +93,8 @@ pub(super) fn join(
             answer(phase, JoinAnswer::Repeated)
         }
         Phase::Unknown if now >= request.deadline => answer(phase, refused(EXPIRED)),
-        // One refused operation aborts the branch, so that the rest of its work cannot be committed by mistake.
+        // One refused operation aborts the branch, so that the rest of its work cannot be committed by
+        // mistake.
         Phase::Joined { work, .. } if now >= request.deadline => {
             let reply = smallvec![BranchEffect::AnswerJoin(refused(EXPIRED))];
             release(transaction, work, EXPIRED, reply)
@@ -98,7 +102,8 @@ pub(super) fn join(
         Phase::Unknown => joining(request, None, None, BranchEffect::Join(operation)),
         Phase::Joined { work, receipt, .. } => {
             let effect = match &work {
-                // The earlier operations only read, so there are no holds to extend, and this operation starts like a first one.
+                // The earlier operations only read, so there are no holds to extend, and this operation
+                // starts like a first one.
                 Work::Read => BranchEffect::Join(operation),
                 Work::Held { redo } => BranchEffect::Extend {
                     redo: redo.clone(),
@@ -180,7 +185,8 @@ pub(super) fn handle_interrupted_resolution(
     let work = match resolution {
         Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. } => Work::Held { redo },
         Resolution::ReadOnly | Resolution::No { .. } => done.unwrap_or(Work::Read),
-        // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator redelivers the Abort.
+        // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator
+        // redelivers the Abort.
         Resolution::Promised(promise) => return (Phase::Prepared(promise.prepared), BranchEffects::new()),
         Resolution::Committed { request_hash } => {
             return (
@@ -195,8 +201,8 @@ pub(super) fn handle_interrupted_resolution(
     }
 }
 
-/// Whether this Prepare is for the joined work, and not for another request under the same id. Such a Prepare has no operation, and its
-/// request hash is the hash of its member list (R12).
+/// Whether this Prepare is for the joined work, and not for another request under the same id. Such a Prepare
+/// has no operation, and its request hash is the hash of its member list (R12).
 pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
     request.operation.is_none() && request.request_hash == RequestHash::of_members(&request.members)
 }
@@ -206,7 +212,8 @@ pub(super) fn prepare_unfinished(done: Option<Work>) -> Transition {
     interrupt(done, UNFINISHED, smallvec![BranchEffect::Vote(no(UNFINISHED))])
 }
 
-/// Handles a Prepare for joined work by requesting the resource manager's vote on its holds. Read-only work needs no such vote.
+/// Handles a Prepare for joined work by requesting the resource manager's vote on its holds. Read-only work
+/// needs no such vote.
 pub(super) fn prepare(
     transaction: TransactionId,
     work: Work,
@@ -214,7 +221,8 @@ pub(super) fn prepare(
     request: PrepareRequest,
     now: Timestamp,
 ) -> Transition {
-    // A leader that takes the transaction over has no receipt, as it has no operations (R6), so it cannot complete this branch.
+    // A leader that takes the transaction over has no receipt, as it has no operations (R6), so it cannot
+    // complete this branch.
     if receipt != request.receipt && !mutants::is_on(Mutant::M38) {
         let reply = smallvec![BranchEffect::Vote(no(OTHER_WORK))];
         return release(transaction, work, OTHER_WORK, reply);

@@ -35,8 +35,8 @@ pub enum JoinAnswer {
     },
     /// Another operation of the transaction is running here. Nothing was changed.
     Busy,
-    /// The operation is not the next one of its call: another copy of the call has joined, or the call's earlier operations are lost.
-    /// Nothing was changed.
+    /// The operation is not the next one of its call: another copy of the call has joined, or the call's
+    /// earlier operations are lost. Nothing was changed.
     Repeated,
 }
 
@@ -108,8 +108,8 @@ pub enum Resolution {
         /// The redo data of the holds.
         redo: Bytes,
     },
-    /// The promise is durable in a journal that several processes of the participant share. Another process may have sent the Yes, so only
-    /// the decision releases the promise (R3).
+    /// The promise is durable in a journal that several processes of the participant share. Another process
+    /// may have sent the Yes, so only the decision releases the promise (R3).
     Promised(Box<SharedPromise>),
     /// Another process of the participant has committed the transaction.
     Committed {
@@ -125,7 +125,8 @@ pub enum BranchInput {
     Join(JoinRequest),
     /// The deadline of joined work has passed.
     DeadlinePassed,
-    /// Joined work can never be promised, because the shared journal has a promise or commit of the transaction, or has closed it.
+    /// Joined work can never be promised, because the shared journal has a promise or commit of the
+    /// transaction, or has closed it.
     Superseded,
     /// A coordinator requests the vote.
     Prepare(PrepareRequest),
@@ -154,13 +155,15 @@ pub enum BranchInput {
 }
 
 impl BranchInput {
-    /// Whether the input starts work on an unknown branch. Only such an input counts against the limit of branches in flight (R14).
+    /// Whether the input starts work on an unknown branch. Only such an input counts against the limit of
+    /// branches in flight (R14).
     pub fn begins(&self) -> bool {
         matches!(self, Self::Prepare(_) | Self::Join(_))
     }
 }
 
-/// The effects of one input, in order. Almost every input has a single effect, which is stored inline without an allocation.
+/// The effects of one input, in order. Almost every input has a single effect, which is stored inline without
+/// an allocation.
 pub type BranchEffects = SmallVec<[BranchEffect; 1]>;
 
 /// An effect for the driver, to be executed in order.
@@ -169,8 +172,8 @@ pub enum BranchEffect {
     /// Pass the operation to the resource manager and, if that takes holds, request its vote; continue with
     /// [`BranchInput::Resolved`].
     Prepare(Operation),
-    /// Pass the resource manager an operation of an interactive branch with no holds yet; continue with [`BranchInput::Resolved`]. The
-    /// vote is requested later.
+    /// Pass the resource manager an operation of an interactive branch with no holds yet; continue with
+    /// [`BranchInput::Resolved`]. The vote is requested later.
     Join(Operation),
     /// As `Join`, for a further operation of a transaction that has holds.
     Extend {
@@ -188,7 +191,8 @@ pub enum BranchEffect {
     AnswerPendingJoin(JoinAnswer),
     /// Answer the `Join` call that is the current input.
     AnswerJoin(JoinAnswer),
-    /// Make the record durable, **then** continue with [`BranchInput::Recorded`]; no message may be sent before that.
+    /// Make the record durable, **then** continue with [`BranchInput::Recorded`]; no message may be sent
+    /// before that.
     Record(Record),
     /// Append the record without waiting for an fsync: losing it in a crash breaks no rule (R4).
     RecordUnforced(Record),

@@ -9,8 +9,8 @@ use crate::table::{AUDIT_TRAIL_LENGTH, AuditId};
 /// Entries stay in order as long as the clocks of two leaders differ by less than this.
 const SKEW: Duration = Duration::from_secs(60);
 
-/// Assigns timestamps to the entries of the audit trail at the leader. They are informational; no rule depends on them. Cluster time is
-/// unsuitable, because it lags for a long time after an outage.
+/// Assigns timestamps to the entries of the audit trail at the leader. They are informational; no rule
+/// depends on them. Cluster time is unsuitable, because it lags for a long time after an outage.
 #[derive(Clone, Debug, Default)]
 pub struct AuditClock {
     /// The latest entries that got a timestamp. Some may not be recorded yet.
@@ -18,8 +18,9 @@ pub struct AuditClock {
 }
 
 impl AuditClock {
-    /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. Entries that are `SKEW` or more ahead of
-    /// `now` are ignored. A retry gets the same timestamp, so the trail deduplicates it. `recorded` has the ids of the trail's entries.
+    /// The timestamp of an entry: `now`, or just after the latest earlier entry if that is later. Entries
+    /// that are `SKEW` or more ahead of `now` are ignored. A retry gets the same timestamp, so the trail
+    /// deduplicates it. `recorded` has the ids of the trail's entries.
     pub fn assign_timestamp(
         &mut self,
         entry: AuditId,
@@ -63,7 +64,8 @@ mod tests {
             AuditClock::default(),
         );
         for (number, now, time) in [
-            // Of the recorded entries, 1 is slightly ahead of `now` and shifts new timestamps; 2 is far ahead and is ignored.
+            // Of the recorded entries, 1 is slightly ahead of `now` and shifts new timestamps; 2 is far ahead
+            // and is ignored.
             (3, 100_000, 100_501),
             (4, 100_000, 100_502),
             (5, 200_000, 200_000),

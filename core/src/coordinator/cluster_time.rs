@@ -1,8 +1,9 @@
 //! Cluster time, which is immune to jumps of wall clocks (R8), and the watermark that it advances (R7).
 //!
-//! The table holds the time. The leader advances it, never past the clocks of a majority, and at most 1/[`CATCH_UP`] faster than its own
-//! monotonic clock. So a forward clock jump closes no transaction early. Without a leader the time does not advance, which only extends the
-//! retention of records. [`retained_for`] extends the retention window to compensate for the faster rate during catch-up.
+//! The table holds the time. The leader advances it, never past the clocks of a majority, and at most
+//! 1/[`CATCH_UP`] faster than its own monotonic clock. So a forward clock jump closes no transaction early.
+//! Without a leader the time does not advance, which only extends the retention of records. [`retained_for`]
+//! extends the retention window to compensate for the faster rate during catch-up.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ pub struct WallClocks {
 }
 
 impl WallClocks {
-    /// The lower and the upper median; none without a majority. If the two differ, either may be wrong. So the leader closes transactions
-    /// by the lower one, and refuses premature ids by the upper one.
+    /// The lower and the upper median; none without a majority. If the two differ, either may be wrong. So
+    /// the leader closes transactions by the lower one, and refuses premature ids by the upper one.
     fn medians(&self) -> Option<(Timestamp, Timestamp)> {
         let mut clocks = self.others.clone();
         clocks.push(self.own);
@@ -42,7 +43,8 @@ pub struct ClusterClock {
     term: u64,
     /// The monotonic time up to which elapsed time is already included in cluster time.
     counted_until: Duration,
-    /// The initial cluster time that this leader proposed in this term, if any, and the monotonic time of the proposal.
+    /// The initial cluster time that this leader proposed in this term, if any, and the monotonic time of the
+    /// proposal.
     first: Option<(Timestamp, Duration)>,
     /// The upper median of a majority's clocks, and when it was read.
     majority: Option<(Timestamp, Duration)>,
@@ -58,16 +60,16 @@ impl ClusterClock {
         self.counted_until = now;
     }
 
-    /// Stores the upper median of a majority's clocks for [`majority_time`](Self::majority_time), and returns the lower one. None without a
-    /// majority.
+    /// Stores the upper median of a majority's clocks for [`majority_time`](Self::majority_time), and returns
+    /// the lower one. None without a majority.
     pub fn read(&mut self, clocks: &WallClocks, now: Duration) -> Option<Timestamp> {
         let (low, high) = clocks.medians()?;
         self.majority = Some((high, now));
         Some(low)
     }
 
-    /// The next horizon to propose, under the settings of the cluster and the retention window in force; none without the clocks of a
-    /// majority.
+    /// The next horizon to propose, under the settings of the cluster and the retention window in force; none
+    /// without the clocks of a majority.
     pub fn next_horizon(
         &mut self,
         clocks: &WallClocks,
@@ -104,10 +106,12 @@ impl ClusterClock {
         Some(Horizon { time, watermark })
     }
 
-    /// The initial cluster time, taken from the wall clocks. The jump is safe, because no transaction can be closed early yet.
+    /// The initial cluster time, taken from the wall clocks. The jump is safe, because no transaction can be
+    /// closed early yet.
     ///
-    /// If a leader briefly loses its quorum, its first proposal may still be committed later. So its next proposals advance from the first
-    /// proposed time. Reading the wall clocks again would let a clock jump move cluster time.
+    /// If a leader briefly loses its quorum, its first proposal may still be committed later. So its next
+    /// proposals advance from the first proposed time. Reading the wall clocks again would let a clock jump
+    /// move cluster time.
     fn first_time(&mut self, low: Timestamp, window: Duration, now: Duration) -> Timestamp {
         match self.first {
             Some((time, since)) => next_time(time, low, now.saturating_sub(since), window),
@@ -125,14 +129,15 @@ impl ClusterClock {
     }
 }
 
-/// The next cluster time. It advances by slightly more than `elapsed`, capped by the maximum step and by the majority's clocks.
+/// The next cluster time. It advances by slightly more than `elapsed`, capped by the maximum step and by the
+/// majority's clocks.
 fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Duration) -> Timestamp {
     let step = (elapsed + elapsed / CATCH_UP).min(max_time_step(window));
     low.min(known.after(step)).max(known)
 }
 
-/// Checks the id of a transaction that has no record. Refuses an id that is closed, or whose timestamp is so far ahead that its record
-/// would be retained for too long.
+/// Checks the id of a transaction that has no record. Refuses an id that is closed, or whose timestamp is so
+/// far ahead that its record would be retained for too long.
 pub fn check_age(
     transaction: TransactionId,
     horizon: Horizon,

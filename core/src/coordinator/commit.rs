@@ -38,7 +38,8 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
-    /// A request for an interactive transaction, whose hash covers only the members: a retry gets the outcome without the receipts.
+    /// A request for an interactive transaction, whose hash covers only the members: a retry gets the outcome
+    /// without the receipts.
     pub fn interactive(transaction: TransactionId, members: &'a Members, receipts: &'a Receipts) -> Self {
         Self {
             transaction,
@@ -88,8 +89,9 @@ pub enum CommitStep {
     Answer(Decision),
     /// Call [`commit`] again after a read barrier.
     ReadBarrier,
-    /// Join the active transaction, or start it. If a different request is active under the id, call [`commit`] again after that
-    /// transaction has ended, because the table may record a decision for either request.
+    /// Join the active transaction, or start it. If a different request is active under the id, call
+    /// [`commit`] again after that transaction has ended, because the table may record a decision for either
+    /// request.
     JoinOrStart,
 }
 
@@ -100,7 +102,8 @@ pub fn commit<N: Node>(
     freshness: Freshness,
 ) -> Result<CommitStep, N::Error> {
     let (transaction, asked) = (request.transaction, request.request_hash);
-    // Read the horizon before the record. In this order, a closed transaction without a record is certain never to get one.
+    // Read the horizon before the record. In this order, a closed transaction without a record is certain
+    // never to get one.
     let horizon = node.table().horizon()?;
     if let Some(record) = decision_record(node.table(), transaction)? {
         return Ok(CommitStep::Answer(recorded_answer(transaction, record, asked)?));
@@ -200,7 +203,8 @@ pub enum OutcomeStep {
     Undecided,
 }
 
-/// The outcome of a transaction. Every node may answer with a decision that it has applied, because decisions never change.
+/// The outcome of a transaction. Every node may answer with a decision that it has applied, because decisions
+/// never change.
 pub fn outcome<N: Node>(
     node: &N,
     transaction: TransactionId,
@@ -233,26 +237,28 @@ pub enum AbortVotingStep {
     Answer(Decision),
     /// Call [`abort_voting`] again after a read barrier.
     ReadBarrier,
-    /// Request the abort from the active transaction, and answer with its decision. A transaction that has all votes ignores the request.
+    /// Request the abort from the active transaction, and answer with its decision. A transaction that has
+    /// all votes ignores the request.
     AbortActive,
     /// Refuse: no leader runs the transaction, so the votes of its members decide it.
     NotActive,
 }
 
-/// Aborts a transaction that waits for votes. A transaction that no leader runs is not aborted: if all its members have promised, it
-/// commits at their first inquiry (R6).
+/// Aborts a transaction that waits for votes. A transaction that no leader runs is not aborted: if all its
+/// members have promised, it commits at their first inquiry (R6).
 ///
 /// # Errors
 ///
-/// [`Refusal::Lost`] if the transaction is undecided and a lost cluster may have committed it, because an operator's abort could
-/// [contradict that commit](super::check_decision).
+/// [`Refusal::Lost`] if the transaction is undecided and a lost cluster may have committed it, because an
+/// operator's abort could [contradict that commit](super::check_decision).
 pub fn abort_voting<N: Node>(
     node: &N,
     transaction: TransactionId,
     freshness: Freshness,
 ) -> Result<AbortVotingStep, N::Error> {
     let may_be_committed = may_have_lost(node, transaction)?;
-    // Check this before reading the record, so that a transaction that ends between the two reads is found by its record.
+    // Check this before reading the record, so that a transaction that ends between the two reads is found by
+    // its record.
     let is_active = node.is_active(transaction);
     Ok(match outcome(node, transaction, freshness)? {
         OutcomeStep::Answer(decision) => AbortVotingStep::Answer(decision),

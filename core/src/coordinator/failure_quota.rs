@@ -5,8 +5,8 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 const FAILURES_PER_MINUTE: u32 = 10;
 
-/// Limits how many failed operator commands a node records, because an unauthorized caller could otherwise flood the log and the audit
-/// trail.
+/// Limits how many failed operator commands a node records, because an unauthorized caller could otherwise
+/// flood the log and the audit trail.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailureQuota {
     /// The beginning of the current minute.
@@ -16,8 +16,8 @@ pub struct FailureQuota {
 }
 
 impl FailureQuota {
-    /// Takes one failure from the quota at this monotonic time. Returns the number of failures omitted since the last recorded one, or None
-    /// if the quota is used up.
+    /// Takes one failure from the quota at this monotonic time. Returns the number of failures omitted since
+    /// the last recorded one, or None if the quota is used up.
     pub fn take(&mut self, now: Duration) -> Option<u64> {
         if now.saturating_sub(self.since) >= MINUTE {
             self.since = now;

@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 //!
-//! The leader binds a key in the table before it starts the transaction. So a new leader finds the only transaction that may be active
-//! under the key, and decides it by the votes of its members (R6).
+//! The leader binds a key in the table before it starts the transaction. So a new leader finds the only
+//! transaction that may be active under the key, and decides it by the votes of its members (R6).
 
 use std::collections::BTreeSet;
 
@@ -21,13 +21,14 @@ pub enum KeyStep {
     Bind {
         /// The transaction to bind the key to.
         binding: Binding,
-        /// Whether the request starts a new transaction. If so, admission control must precede the proposal, so that a refused request
-        /// binds no key.
+        /// Whether the request starts a new transaction. If so, admission control must precede the proposal,
+        /// so that a refused request binds no key.
         starts: bool,
     },
 }
 
-/// Finds the binding of a client's key, or returns a new one to propose if the request may run. Without TLS the client is unknown.
+/// Finds the binding of a client's key, or returns a new one to propose if the request may run. Without TLS
+/// the client is unknown.
 pub fn bind_key<N: Node>(
     node: &N,
     (key, client): (&IdempotencyKey, Option<&ClientId>),
@@ -44,8 +45,9 @@ pub fn bind_key<N: Node>(
         others: BTreeSet::new(),
     };
     if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
-        // For a caller without TLS, the lookup may fall back to another client's binding. That result is uncertain before a read barrier,
-        // because a deposed leader's stale table may lack the caller's own binding.
+        // For a caller without TLS, the lookup may fall back to another client's binding. That result is
+        // uncertain before a read barrier, because a deposed leader's stale table may lack the caller's own
+        // binding.
         let is_certain = known.request_hash == request_hash || known.owner.is_none() || client.is_some();
         return Ok(match freshness {
             Freshness::Applied if !is_certain => KeyStep::ReadBarrier,
@@ -63,8 +65,8 @@ pub fn bind_key<N: Node>(
     Ok(KeyStep::Bind { binding, starts })
 }
 
-/// The answer to a request whose key has this binding. None if the request matches the binding: the client then gets the outcome of the
-/// bound transaction.
+/// The answer to a request whose key has this binding. None if the request matches the binding: the client
+/// then gets the outcome of the bound transaction.
 pub fn resolve_key<N: Node>(
     node: &N,
     binding: &Binding,
@@ -75,7 +77,8 @@ pub fn resolve_key<N: Node>(
     if binding.request_hash == asked {
         return Ok(None);
     }
-    // Read the record before the horizon: if the cluster has forgotten the record, the horizon shows that the transaction is closed.
+    // Read the record before the horizon: if the cluster has forgotten the record, the horizon shows that the
+    // transaction is closed.
     let record = node.table().record(transaction)?;
     let horizon = node.table().horizon()?;
     if transaction == binding.transaction || !horizon.has_closed(transaction) {
@@ -86,8 +89,8 @@ pub fn resolve_key<N: Node>(
         }
         .into());
     }
-    // The key may have been reused: the caller's transaction took effect, the cluster forgot it and released the key, and
-    // another request bound the key.
+    // The key may have been reused: the caller's transaction took effect, the cluster forgot it and released
+    // the key, and another request bound the key.
     let record = record.filter(|record| record.is_for(asked));
     let expired = || Refusal::Expired {
         transaction,

@@ -10,11 +10,13 @@ use crate::{AbortReason, Decision, Members, ParticipantId, RequestHash, Transact
 pub enum InquiryStep {
     /// Answer with this decision.
     Answer(Decision),
-    /// Call [`inquire`] again after a read barrier: a deposed leader must not adopt a transaction that its successor runs or has decided.
+    /// Call [`inquire`] again after a read barrier: a deposed leader must not adopt a transaction that its
+    /// successor runs or has decided.
     ReadBarrier,
     /// The transaction is active: the branch inquires again later.
     Undecided,
-    /// Adopt the transaction: request the votes of its members again, and record the decision before any answer.
+    /// Adopt the transaction: request the votes of its members again, and record the decision before any
+    /// answer.
     Adopt,
 }
 
@@ -25,11 +27,12 @@ pub fn known_decision<N: Node>(
     asked: RequestHash,
 ) -> Result<Option<Decision>, N::Error> {
     let table = node.table();
-    // Read the horizon before the record. In the other order, a replica that catches up could apply the decision and the watermark between
-    // the reads, and the transaction would look closed without a record.
+    // Read the horizon before the record. In the other order, a replica that catches up could apply the
+    // decision and the watermark between the reads, and the transaction would look closed without a record.
     let horizon = table.horizon()?;
     if let Some(record) = table.record(transaction)? {
-        // The record is for another request under the id, but the lost cluster may have committed the inquirer's request.
+        // The record is for another request under the id, but the lost cluster may have committed the
+        // inquirer's request.
         if !record.is_for(asked)
             && let Some(settings) = table.settings()?
             && settings.may_have_lost(transaction)
@@ -45,16 +48,17 @@ pub fn known_decision<N: Node>(
     if may_have_lost(node, transaction)? {
         return Err(Refusal::Lost { transaction }.into());
     }
-    // The cluster keeps a commit until every member has acknowledged it, and this member has not (R7). So the transaction was aborted or
-    // never decided, and a closed transaction cannot commit.
+    // The cluster keeps a commit until every member has acknowledged it, and this member has not (R7). So the
+    // transaction was aborted or never decided, and a closed transaction cannot commit.
     Ok(Some(Decision::Abort(AbortReason::Presumed)))
 }
 
-/// Refuses a participant whose [data is lost](crate::table::RegistryEntry::of_lost). A copy of its data may still be in doubt about commits
-/// that the cluster has forgotten. Without a record, the cluster would wrongly answer Abort.
+/// Refuses a participant whose [data is lost](crate::table::RegistryEntry::of_lost). A copy of its data may
+/// still be in doubt about commits that the cluster has forgotten. Without a record, the cluster would
+/// wrongly answer Abort.
 ///
-/// Call this after looking up the decisions. The cluster forgets such commits only after it has removed the participant, so if the lookup
-/// missed one, this check sees the removal.
+/// Call this after looking up the decisions. The cluster forgets such commits only after it has removed the
+/// participant, so if the lookup missed one, this check sees the removal.
 pub fn check_inquirer<N: Node>(node: &N, inquirer: &ParticipantId) -> Result<(), N::Error> {
     match node.table().registration(inquirer)? {
         Some(known) if known.is_lost() => Err(unknown(inquirer).into()),
@@ -89,7 +93,8 @@ pub fn inquire<N: Node>(
     if mutants::is_on(Mutant::M4) {
         return Ok(presumed);
     }
-    // Adoption creates a record, so an id that is too far ahead is refused: its record would be retained for too long (R7).
+    // Adoption creates a record, so an id that is too far ahead is refused: its record would be retained for
+    // too long (R7).
     check_age(transaction, horizon, node.future_tolerance(), || {
         node.majority_time()
     })?;

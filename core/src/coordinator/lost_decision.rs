@@ -1,8 +1,9 @@
 //! Decides transactions that a lost cluster may have decided before this cluster replaced it.
 //!
-//! A cluster that was restored from a backup lacks the decisions made after the backup. Members may have applied those decisions, and
-//! initiators may have received them. So a missing record proves nothing, and an abort for missing votes could contradict a commit. The
-//! members' votes still decide most of these transactions (R6):
+//! A cluster that was restored from a backup lacks the decisions made after the backup. Members may have
+//! applied those decisions, and initiators may have received them. So a missing record proves nothing, and an
+//! abort for missing votes could contradict a commit. The members' votes still decide most of these
+//! transactions (R6):
 //!
 //! | The members | Decision |
 //! |---|---|
@@ -11,11 +12,12 @@
 //! | one votes No, and the others that may have promised are in doubt | Abort: no member has committed |
 //! | anything else, such as an unresponsive member or another request | none, until the members report more or an operator decides |
 //!
-//! The first No does not decide: it may come from a read-only member, or from a member that knows of an abort. So the leader [awaits all
-//! votes](crate::Transaction::await_all_votes).
+//! The first No does not decide: it may come from a read-only member, or from a member that knows of an
+//! abort. So the leader [awaits all votes](crate::Transaction::await_all_votes).
 //!
-//! An inquiry alone does not prove that a participant has not committed: if several processes share a journal, one may inquire about a
-//! transaction that another has committed. The leader relies on the [report](PromiseReports) in the vote, which comes from the journal.
+//! An inquiry alone does not prove that a participant has not committed: if several processes share a
+//! journal, one may inquire about a transaction that another has committed. The leader relies on the
+//! [report](PromiseReports) in the vote, which comes from the journal.
 
 use std::collections::BTreeMap;
 
@@ -23,14 +25,15 @@ use super::{Node, Refusal};
 use crate::table::{Proposal, View as _};
 use crate::{AbortReason, Decision, Members, PromiseReports, RequestHash, Timestamp, TransactionId};
 
-/// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
+/// Whether a transaction without a record may have been decided by the lost cluster that this cluster
+/// replaces.
 pub fn may_have_lost<N: Node>(node: &N, transaction: TransactionId) -> Result<bool, N::Error> {
     let settings = node.table().settings()?;
     Ok(settings.is_some_and(|settings| settings.may_have_lost(transaction)))
 }
 
-/// Checks a decision before a leader proposes it. `reports` are the members' reports from their votes, and `inquired` returns the members
-/// that have inquired about the transaction.
+/// Checks a decision before a leader proposes it. `reports` are the members' reports from their votes, and
+/// `inquired` returns the members that have inquired about the transaction.
 ///
 /// # Errors
 ///
@@ -82,14 +85,16 @@ pub enum ResolveStep {
     NotLost,
     /// Refuse: no member waits for the decision.
     NotInDoubt,
-    /// Refuse a Commit: members are in doubt about different requests, and the lost cluster has committed at most one of them (R12).
+    /// Refuse a Commit: members are in doubt about different requests, and the lost cluster has committed at
+    /// most one of them (R12).
     SeveralRequests,
-    /// Propose this decision without [`check_decision`], because the operator is responsible for it. Answer with the recorded decision.
+    /// Propose this decision without [`check_decision`], because the operator is responsible for it. Answer
+    /// with the recorded decision.
     Decide(Proposal),
 }
 
-/// Handles an operator's decision for a transaction that the lost cluster may have decided. `requests` are the requests under its id about
-/// which members have inquired.
+/// Handles an operator's decision for a transaction that the lost cluster may have decided. `requests` are
+/// the requests under its id about which members have inquired.
 ///
 /// Call this after a read barrier.
 ///
@@ -103,7 +108,8 @@ pub fn resolve<N: Node>(
     requests: &[InquiredRequest],
     now: Timestamp,
 ) -> Result<ResolveStep, N::Error> {
-    // Read the horizon before the record. In this order, a closed transaction without a record is certain never to get one.
+    // Read the horizon before the record. In this order, a closed transaction without a record is certain
+    // never to get one.
     let horizon = node.table().horizon()?;
     if let Some(record) = node.table().record(transaction)? {
         return Ok(ResolveStep::Answer(record.decision));
@@ -127,8 +133,9 @@ pub fn resolve<N: Node>(
     };
     let members = all(|request| &request.members);
     let unacknowledged = match decision {
-        // A member that has not voted may be in doubt, so the record is kept until it acknowledges (R7). If that member was read-only, it
-        // refuses the Commit with an alarm, because neither side can distinguish a forgotten ReadOnly vote from a lost promise (R9).
+        // A member that has not voted may be in doubt, so the record is kept until it acknowledges (R7). If
+        // that member was read-only, it refuses the Commit with an alarm, because neither side can
+        // distinguish a forgotten ReadOnly vote from a lost promise (R9).
         Decision::Commit => {
             let without_promise = all(|request| &request.without_promise);
             let may_have_promised = members.iter().filter(|member| !without_promise.contains(*member));

@@ -1,14 +1,15 @@
 //! Timestamps of the transaction ids that a node issues. They follow cluster time (R7, R8).
 //!
-//! A lagging node may still issue closed ids if its wall clock is slow, its host was suspended, or its leader's commit index is stale.
-//! Transactions with such ids are refused with `EXPIRED`.
+//! A lagging node may still issue closed ids if its wall clock is slow, its host was suspended, or its
+//! leader's commit index is stale. Transactions with such ids are refused with `EXPIRED`.
 
 use std::time::Duration;
 
 use crate::Timestamp;
 use crate::table::{Horizon, Settings};
 
-/// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time since a fixed start.
+/// Measures how far a node's table is behind the leader's, by the node's monotonic clock. `now` is the time
+/// since a fixed start.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplicationLag {
     /// The latest time at which the node learned a commit index that it has since applied.
@@ -18,18 +19,19 @@ pub struct ReplicationLag {
 }
 
 impl ReplicationLag {
-    /// Records the commit index in a message of the leader. The oldest unapplied index stays the target, because under load the node never
-    /// reaches the latest one.
+    /// Records the commit index in a message of the leader. The oldest unapplied index stays the target,
+    /// because under load the node never reaches the latest one.
     pub fn receive(&mut self, leader_commit: u64, applied: u64, now: Duration) {
         self.apply(applied);
-        // An index that is already applied proves nothing: a leader without a quorum repeats its last index, whereas a leader with a quorum
-        // commits each step of cluster time.
+        // An index that is already applied proves nothing: a leader without a quorum repeats its last index,
+        // whereas a leader with a quorum commits each step of cluster time.
         if leader_commit > applied {
             self.target.get_or_insert((leader_commit, now));
         }
     }
 
-    /// Records that the node has applied its own proposal. The lag counts from `proposed_at`, because the node may have been deposed since.
+    /// Records that the node has applied its own proposal. The lag counts from `proposed_at`, because the
+    /// node may have been deposed since.
     pub fn note_own_commit(&mut self, proposed_at: Duration) {
         self.current_at = self.current_at.max(Some(proposed_at));
     }
@@ -63,10 +65,12 @@ pub struct IdClocks {
 }
 
 impl IdClocks {
-    /// The timestamp of a new id: the wall clock, clamped to the range from cluster time to half the tolerance after it.
+    /// The timestamp of a new id: the wall clock, clamped to the range from cluster time to half the
+    /// tolerance after it.
     ///
-    /// The cutoff [`Settings::accepted`] comes from the wall clocks, and after downtime cluster time lags behind them. So the range also
-    /// extends beyond that cutoff. Otherwise the cluster would treat a new id as one that the lost cluster may have decided.
+    /// The cutoff [`Settings::accepted`] comes from the wall clocks, and after downtime cluster time lags
+    /// behind them. So the range also extends beyond that cutoff. Otherwise the cluster would treat a new id
+    /// as one that the lost cluster may have decided.
     pub fn timestamp(&self) -> Timestamp {
         let time = self.horizon.time;
         if time == Timestamp::default() {
@@ -78,9 +82,9 @@ impl IdClocks {
 
     /// The answer to `Begin`: the [`timestamp`](Self::timestamp), or `None` if the leader has to answer.
     ///
-    /// A node that is partitioned or catching up has a stale cluster time, so its ids may be closed. It defers to the leader if its
-    /// replication lag is unknown or exceeds half a window. The exception is an id that is recent by the node's wall clock, as after a
-    /// restart of the whole cluster.
+    /// A node that is partitioned or catching up has a stale cluster time, so its ids may be closed. It
+    /// defers to the leader if its replication lag is unknown or exceeds half a window. The exception is an
+    /// id that is recent by the node's wall clock, as after a restart of the whole cluster.
     pub fn begin(&self, is_ready_leader: bool) -> Option<Timestamp> {
         let (timestamp, limit) = (self.timestamp(), self.window() / 2);
         let is_current =

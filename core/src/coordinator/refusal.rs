@@ -8,14 +8,16 @@ use crate::{ParticipantId, RequestError, RequestHash, TransactionId};
 /// Why the coordinator refuses a request. Each variant documents what the caller may conclude.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The transaction is closed and has no record: its outcome is unknown, and nothing will happen under this id (R7).
+    /// The transaction is closed and has no record: its outcome is unknown, and nothing will happen under
+    /// this id (R7).
     Expired {
         /// The id whose outcome is unknown.
         transaction: TransactionId,
         /// Transactions below it are closed.
         watermark: TransactionId,
     },
-    /// The timestamp in the id is too far ahead, so its record would be retained for too long. Nothing was started.
+    /// The timestamp in the id is too far ahead, so its record would be retained for too long. Nothing was
+    /// started.
     Premature {
         /// The id whose timestamp is too far ahead.
         transaction: TransactionId,
@@ -26,7 +28,8 @@ pub enum Refusal {
     },
     /// The leader has yet to read the clocks of a majority. Nothing was started; a retry succeeds soon.
     TimeUnknown,
-    /// The id or the key belongs to another request. This request has no effect under that id or key, now or later (R12).
+    /// The id or the key belongs to another request. This request has no effect under that id or key, now or
+    /// later (R12).
     Mismatch {
         /// The transaction of the other request.
         transaction: TransactionId,

@@ -12,8 +12,9 @@ pub struct OtherGeneration {
     pub registered: Generation,
 }
 
-/// Detects a vote from a generation other than the registered one (R11). The leader ignores such votes and requests them again: a promise
-/// of an earlier generation may be lost, and a generation that has not registered may run from an old copy of the data.
+/// Detects a vote from a generation other than the registered one (R11). The leader ignores such votes and
+/// requests them again: a promise of an earlier generation may be lost, and a generation that has not
+/// registered may run from an old copy of the data.
 pub fn other_generation<V: View>(
     table: &V,
     participant: &ParticipantId,

@@ -1,7 +1,7 @@
 //! When a member tells the leader that it has applied a commit, ahead of its acknowledgement.
 //!
-//! The notice only releases the [answer to the initiator](crate::coordinator::AnswerWhen). It promises nothing about durability: after a
-//! crash the branch may be in doubt again, and commits once more.
+//! The notice only releases the [answer to the initiator](crate::coordinator::AnswerWhen). It promises
+//! nothing about durability: after a crash the branch may be in doubt again, and commits once more.
 
 use crate::mutants::{self, Mutant};
 use crate::{Branch, BranchPhase};
@@ -16,7 +16,8 @@ pub enum CommitCall {
     Returned,
 }
 
-/// Whether the pending deliveries of a Commit get the notice that it is applied. A finished branch has none: it acknowledges at once.
+/// Whether the pending deliveries of a Commit get the notice that it is applied. A finished branch has none:
+/// it acknowledges at once.
 pub fn is_notice_due(branch: &Branch, call: CommitCall) -> bool {
     match branch.phase() {
         BranchPhase::Committing(_) => call == CommitCall::Returned || mutants::is_on(Mutant::M40),

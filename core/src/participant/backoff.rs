@@ -35,8 +35,9 @@ impl Backoff {
         delay
     }
 
-    /// Resets the backoff if the caller was idle for longer than the maximum delay. A retry would have been due by then, so the failed work
-    /// must have completed in another way. Returns whether the backoff was reset.
+    /// Resets the backoff if the caller was idle for longer than the maximum delay. A retry would have been
+    /// due by then, so the failed work must have completed in another way. Returns whether the backoff was
+    /// reset.
     pub fn reset_if_idle(&mut self, idle: Duration) -> bool {
         let was_idle = idle > self.longest;
         if was_idle {

@@ -1,7 +1,9 @@
-//! The branches in the memory of a process are a cache of the shared journal. This module decides which of them may be stale.
+//! The branches in the memory of a process are a cache of the shared journal. This module decides which of
+//! them may be stale.
 //!
-//! A branch without a promise knows only the work of its own process, and that work may repeat a transaction that another process has
-//! promised or committed. A promise or commit in memory may be missing from a database that has failed over.
+//! A branch without a promise knows only the work of its own process, and that work may repeat a transaction
+//! that another process has promised or committed. A promise or commit in memory may be missing from a
+//! database that has failed over.
 
 use super::repeated_yes::repeats_yes;
 use super::shared_vote::is_inherited;
@@ -34,13 +36,14 @@ pub enum Replacement {
     Allowed,
     /// The branch stays, because it is newer than the state read.
     Stale,
-    /// The branch stays, because this process still works on it. It may vote No although the journal has a promise.
+    /// The branch stays, because this process still works on it. It may vote No although the journal has a
+    /// promise.
     Unresolved,
 }
 
 impl CachedBranch<'_> {
-    /// Whether the journal has to be read before a coordinator's message. If not, the caller applies the input to the same state with the
-    /// same `now`.
+    /// Whether the journal has to be read before a coordinator's message. If not, the caller applies the
+    /// input to the same state with the same `now`.
     pub fn needs_lookup(&self, input: &BranchInput, now: Timestamp) -> bool {
         let is_vote = matches!(input, BranchInput::Prepare(_));
         match self.branch.phase() {
@@ -50,8 +53,9 @@ impl CachedBranch<'_> {
         }
     }
 
-    /// Whether the next read of the journal has to find this branch's promise, or its commit. Ask before the read: a promise that is made
-    /// during the read may be missing from it. An outdated promise is dropped instead, so that a Prepare can run its operation again.
+    /// Whether the next read of the journal has to find this branch's promise, or its commit. Ask before the
+    /// read: a promise that is made during the read may be missing from it. An outdated promise is dropped
+    /// instead, so that a Prepare can run its operation again.
     pub fn expects_promise(&self, input: &BranchInput) -> bool {
         repeats_yes(self.branch, input) && !self.is_outdated()
     }
@@ -71,8 +75,8 @@ impl CachedBranch<'_> {
         }
     }
 
-    /// A promise of an earlier generation may be missing from the database, and an inherited one may have a decision that this process has
-    /// not seen.
+    /// A promise of an earlier generation may be missing from the database, and an inherited one may have a
+    /// decision that this process has not seen.
     fn is_outdated(&self) -> bool {
         self.promised_in != Some(self.generation) || is_inherited(self.promised_to, self.identity)
     }
@@ -83,7 +87,8 @@ impl CachedBranch<'_> {
     }
 }
 
-/// Whether this process works on a branch that it has not promised. Once the work has ended, the branch can take over a promise.
+/// Whether this process works on a branch that it has not promised. Once the work has ended, the branch can
+/// take over a promise.
 pub(super) fn is_unresolved(phase: &BranchPhase) -> bool {
     matches!(
         phase,
@@ -103,7 +108,8 @@ pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp)
     match input {
         BranchInput::Prepare(_) => branch.is_finished() || declines(branch, input, now),
         BranchInput::Commit { .. } => !mutants::is_on(Mutant::F5),
-        // Another process may hold joined work. A first operation that is still running may not have the lock.
+        // Another process may hold joined work. A first operation that is still running may not have the
+        // lock.
         BranchInput::Abort => {
             !branch.is_in_flight() || matches!(branch.phase(), BranchPhase::Joining { done: None, .. })
         }
@@ -118,8 +124,8 @@ pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp)
     }
 }
 
-/// Whether the branch would vote No or ReadOnly without a decision or a call to the resource manager. This function dry-runs the state
-/// machine, so that these cases are not listed a second time.
+/// Whether the branch would vote No or ReadOnly without a decision or a call to the resource manager. This
+/// function dry-runs the state machine, so that these cases are not listed a second time.
 fn declines(branch: &Branch, prepare: &BranchInput, now: Timestamp) -> bool {
     let (_, effects) = branch.clone().step(prepare.clone(), now);
     effects.iter().any(|effect| match effect {

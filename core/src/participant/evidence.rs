@@ -5,8 +5,9 @@ use crate::{Generation, Position, Vote};
 
 /// The witness of a vote: a Yes comes with the position of its Prepared record.
 ///
-/// `start` holds the current generation, and the position at which the journal ended before that generation started. If the position of the
-/// Prepared record is not in memory, the witness uses `start.position`, which is a valid lower bound.
+/// `start` holds the current generation, and the position at which the journal ended before that generation
+/// started. If the position of the Prepared record is not in memory, the witness uses `start.position`, which
+/// is a valid lower bound.
 pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) -> Option<Witness> {
     match vote {
         Vote::Yes => Some(Witness {
@@ -17,12 +18,12 @@ pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) 
     }
 }
 
-/// The witness of an acknowledged Commit: the durable end of the journal. Every later generation has to register with at least this
-/// position.
+/// The witness of an acknowledged Commit: the durable end of the journal. Every later generation has to
+/// register with at least this position.
 ///
-/// None until the Registered record of this start is durable: without that record, the next start would register with an earlier position,
-/// the end of the journal before this start. The participant must not acknowledge the Commit yet, because the cluster may forget an
-/// acknowledged decision (R7).
+/// None until the Registered record of this start is durable: without that record, the next start would
+/// register with an earlier position, the end of the journal before this start. The participant must not
+/// acknowledge the Commit yet, because the cluster may forget an acknowledged decision (R7).
 pub fn commit_witness(is_registered: bool, generation: Generation, durable: Position) -> Option<Witness> {
     is_registered.then_some(Witness {
         generation,
@@ -30,9 +31,11 @@ pub fn commit_witness(is_registered: bool, generation: Generation, durable: Posi
     })
 }
 
-/// The witness of a commit in a shared journal: the result of a later sync, if that sync ran in the generation in which the commit began.
+/// The witness of a commit in a shared journal: the result of a later sync, if that sync ran in the
+/// generation in which the commit began.
 ///
-/// None if the database server has changed in between. A promoted standby may still have the promise, so the commit has to be repeated.
+/// None if the database server has changed in between. A promoted standby may still have the promise, so the
+/// commit has to be repeated.
 pub fn shared_commit_witness(began_in: Generation, synced: Witness) -> Option<Witness> {
     (synced.generation == began_in).then_some(synced)
 }

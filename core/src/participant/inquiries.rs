@@ -9,7 +9,8 @@ use crate::{Timestamp, TransactionId};
 /// Maximum inquiries in one call (R14).
 pub const MAX_INQUIRIES: usize = 1024;
 
-/// First backoff after a round of inquiries without a decision. A healthy cluster decides with one quorum write.
+/// First backoff after a round of inquiries without a decision. A healthy cluster decides with one quorum
+/// write.
 pub const INITIAL_INQUIRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Minimum for the first backoff after a refused inquiry.
@@ -67,15 +68,16 @@ impl InquirySchedule {
         self.branches.remove(&transaction);
     }
 
-    /// Resets the backoff that refused inquiries have built up, because a coordinator is running the transaction.
+    /// Resets the backoff that refused inquiries have built up, because a coordinator is running the
+    /// transaction.
     pub fn note_adopted(&mut self, transaction: TransactionId) {
         if let Some(pending) = self.branches.get_mut(&transaction) {
             pending.refusals = 0;
         }
     }
 
-    /// Reschedules a refused inquiry with exponential backoff, capped at `longest`. Returns whether this is the first of consecutive
-    /// refusals.
+    /// Reschedules a refused inquiry with exponential backoff, capped at `longest`. Returns whether this is
+    /// the first of consecutive refusals.
     pub fn note_refused(&mut self, transaction: TransactionId, now: Duration, longest: Duration) -> bool {
         let Some(pending) = self.branches.get_mut(&transaction) else {
             return false;
@@ -115,8 +117,9 @@ impl InquirySchedule {
 
 /// The branch to which a Commit for this transaction applies: the transaction's own branch.
 ///
-/// The function exists for the planted bug M15, which commits another branch in doubt instead. A mutant that only skipped the comparison of
-/// request hashes would hardly ever commit a wrong branch, because few runs have two requests under one id.
+/// The function exists for the planted bug M15, which commits another branch in doubt instead. A mutant that
+/// only skipped the comparison of request hashes would hardly ever commit a wrong branch, because few runs
+/// have two requests under one id.
 pub fn commit_target(
     transaction: TransactionId,
     in_doubt: impl FnOnce() -> Vec<TransactionId>,

@@ -1,7 +1,8 @@
-//! Derives the state of a transaction from the facts in a shared journal. If several facts hold at the same time, the order of precedence
-//! is: promised, committed, closed, held, unprepared, nothing.
+//! Derives the state of a transaction from the facts in a shared journal. If several facts hold at the same
+//! time, the order of precedence is: promised, committed, closed, held, unprepared, nothing.
 //!
-//! Out of scope: the resource manager reads the facts, waits until a promise is durable, and finds the holder of a lock.
+//! Out of scope: the resource manager reads the facts, waits until a promise is durable, and finds the holder
+//! of a lock.
 
 use super::watermark::Watermark;
 use crate::{RequestHash, TransactionId};
@@ -63,7 +64,8 @@ impl<R> JournalReading<R> {
         match (self.record, self.committed, closed_below) {
             (PromiseRecord::Prepared(record), _, _) => JournalVerdict::Promised(record),
             (_, Some(request), _) => JournalVerdict::Committed { request },
-            // `Closed` takes precedence over `Held`, because the lock's holder may be repeating a transaction whose mark is deleted.
+            // `Closed` takes precedence over `Held`, because the lock's holder may be repeating a transaction
+            // whose mark is deleted.
             (PromiseRecord::Absent, None, Some(below)) => JournalVerdict::Closed { below },
             (_, None, _) if self.is_locked => JournalVerdict::Held,
             (PromiseRecord::Unprepared(record), None, _) => JournalVerdict::Unprepared(record),

@@ -14,8 +14,9 @@ pub struct DurableWatermark {
 }
 
 impl DurableWatermark {
-    /// The position before which the journal may be released. `needed` is the first record that a branch needs. The Closed record is
-    /// retained, because it repeats the contents of released Started and Registered records.
+    /// The position before which the journal may be released. `needed` is the first record that a branch
+    /// needs. The Closed record is retained, because it repeats the contents of released Started and
+    /// Registered records.
     pub fn release_before(self, needed: Option<Position>) -> Position {
         needed.map_or(self.position, |needed| needed.min(self.position))
     }
@@ -47,8 +48,8 @@ impl JournalState {
                 below,
                 ..
             } => {
-                // The generation and identity in a Closed record repeat earlier records, so they matter only at the start of a truncated
-                // journal.
+                // The generation and identity in a Closed record repeat earlier records, so they matter only
+                // at the start of a truncated journal.
                 if self.generation == Generation::default() {
                     self.identity = *identity;
                 }

@@ -1,7 +1,9 @@
-//! The state of a transaction in a shared journal, and what a process that has run the operation concludes from it.
+//! The state of a transaction in a shared journal, and what a process that has run the operation concludes
+//! from it.
 //!
-//! A repeated operation may fail because of its own committed effects. So a process votes No or ReadOnly only after it has read the
-//! journal: a cluster that replaces a lost one takes these votes as proof that the member has not committed.
+//! A repeated operation may fail because of its own committed effects. So a process votes No or ReadOnly only
+//! after it has read the journal: a cluster that replaces a lost one takes these votes as proof that the
+//! member has not committed.
 
 use crate::values::refusal::CLOSED;
 use crate::{RequestHash, Resolution, SharedPromise, Timestamp, Vote};
@@ -27,7 +29,8 @@ pub enum JournaledBranch {
         /// Hash of the committed request.
         request_hash: RequestHash,
     },
-    /// The record exists, but the database has no prepared work for it: the branch never voted Yes, or its promise is lost.
+    /// The record exists, but the database has no prepared work for it: the branch never voted Yes, or its
+    /// promise is lost.
     Unprepared(SharedPromise),
 }
 
@@ -40,7 +43,8 @@ impl JournaledBranch {
         }
     }
 
-    /// The resolution of a branch that holds nothing here, if any process has promised, committed or closed the transaction.
+    /// The resolution of a branch that holds nothing here, if any process has promised, committed or closed
+    /// the transaction.
     pub fn into_resolution(self) -> Option<Resolution> {
         match self {
             Self::Promised(promise) => Some(Resolution::Promised(Box::new(promise))),
@@ -52,8 +56,9 @@ impl JournaledBranch {
         }
     }
 
-    /// The resolution of a branch whose attempt to promise has ended with `own`. A promise or commit in the journal takes precedence: the
-    /// failed attempt may have written it, and another process may have voted Yes since.
+    /// The resolution of a branch whose attempt to promise has ended with `own`. A promise or commit in the
+    /// journal takes precedence: the failed attempt may have written it, and another process may have voted
+    /// Yes since.
     pub fn overrule(self, own: Resolution) -> Resolution {
         match self {
             // A branch with holds still has to release them.
@@ -78,8 +83,8 @@ impl JournaledBranch {
     }
 }
 
-/// The resolution of a branch for which another process, the holder, has voted. No process promises a branch that another has refused.
-/// None after a Yes: the promise has to be read from the journal.
+/// The resolution of a branch for which another process, the holder, has voted. No process promises a branch
+/// that another has refused. None after a Yes: the promise has to be read from the journal.
 pub fn follow_holder(vote: Vote) -> Option<Resolution> {
     match vote {
         Vote::No { reason } => Some(Resolution::No { reason }),

@@ -1,8 +1,9 @@
 //! Decides who answers a coordinator's message at a participant whose processes share a journal.
 //!
-//! A message may reach any process. If [the branch in its memory](super::CachedBranch) may be stale, the process reads the journal, and
-//! [`route`] names the source of the answer: the local branch, the journal itself, or the process that holds unpromised work. The driver
-//! does the reads and calls, and asks again until it has an answer.
+//! A message may reach any process. If [the branch in its memory](super::CachedBranch) may be stale, the
+//! process reads the journal, and [`route`] names the source of the answer: the local branch, the journal
+//! itself, or the process that holds unpromised work. The driver does the reads and calls, and asks again
+//! until it has an answer.
 
 use super::cached_branch::{Replacement, is_unresolved};
 use super::journaled_branch::JournaledBranch;
@@ -17,19 +18,22 @@ pub enum Route {
     Local,
     /// The journal has no promise. The local branch answers, once an outdated promise is dropped.
     DropPromise,
-    /// This branch answers regardless of the local one, whose outdated promise is dropped. The local branch cannot answer: another message
-    /// may evict it, or begin a new one, before this message reaches it.
+    /// This branch answers regardless of the local one, whose outdated promise is dropped. The local branch
+    /// cannot answer: another message may evict it, or begin a new one, before this message reaches it.
     Detached(Branch),
-    /// The promise in memory is missing from the journal, so the branch [without it](super::without_promise) answers.
+    /// The promise in memory is missing from the journal, so the branch [without it](super::without_promise)
+    /// answers.
     PromiseLost,
     /// This committed branch replaces the local one, and refuses the message as a violation (R9).
     Refuse(Branch),
-    /// The journal has this commit. A sync precedes the acknowledgement, because the committing process may have died before its own.
+    /// The journal has this commit. A sync precedes the acknowledgement, because the committing process may
+    /// have died before its own.
     SyncCommit,
     /// The process takes over the promise, and continues with [`after_adoption`].
     Adopt(SharedPromise),
-    /// The process at this address holds unpromised work, and gets the message. Its vote is relayed. After its acknowledgement the local
-    /// branch needs the Abort, too, to refuse a late Prepare (R4). Without an answer the journal is read again.
+    /// The process at this address holds unpromised work, and gets the message. Its vote is relayed. After
+    /// its acknowledgement the local branch needs the Abort, too, to refuse a late Prepare (R4). Without an
+    /// answer the journal is read again.
     Forward(String),
     /// No process can answer yet.
     ReadAgain,
@@ -47,16 +51,18 @@ pub fn route(found: JournaledBranch, input: &BranchInput, local: &Branch, expect
             let committed = Branch::finished(transaction, Finish::Committed { request_hash });
             match input {
                 BranchInput::Prepare(_) => Route::Detached(committed),
-                // The local branch cannot acknowledge, because this process may be running the operation again.
+                // The local branch cannot acknowledge, because this process may be running the operation
+                // again.
                 BranchInput::Commit { request_hash: asked } if *asked == request_hash => Route::SyncCommit,
                 _ => Route::Refuse(committed),
             }
         }
         JournaledBranch::Promised(promise) => Route::Adopt(promise),
-        // The coordinator commits only after a Yes, so the promise is lost. The resource manager reports the loss, and an operator has to
-        // intervene.
+        // The coordinator commits only after a Yes, so the promise is lost. The resource manager reports the
+        // loss, and an operator has to intervene.
         JournaledBranch::Unprepared(promise) if is_commit => Route::Adopt(promise),
-        // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a violation.
+        // The transaction was committed and forgotten (R7). Repeated work here would refuse the Commit as a
+        // violation.
         JournaledBranch::Closed if is_commit => Route::Detached(Branch::unknown(transaction)),
         JournaledBranch::Nothing | JournaledBranch::Unprepared(_) | JournaledBranch::Closed => {
             match expects_promise && local.in_doubt().is_some() {
@@ -83,8 +89,8 @@ fn route_to_holder(holder: Option<String>, input: &BranchInput, local: &Branch) 
     }
 }
 
-/// Whether the local branch has joined work that can never be promised. It is rolled back before the message is routed, because its row
-/// locks could block the decision for another process's reservation.
+/// Whether the local branch has joined work that can never be promised. It is rolled back before the message
+/// is routed, because its row locks could block the decision for another process's reservation.
 pub fn is_superseded(local: &Branch, found: &JournaledBranch) -> bool {
     found.precludes_promise() && local.join_deadline().is_some()
 }
@@ -94,13 +100,16 @@ pub fn is_superseded(local: &Branch, found: &JournaledBranch) -> bool {
 pub enum Adoption {
     /// The local branch answers.
     Local,
-    /// The journal is read again: the branch can take over the promise once this process's call of the resource manager has returned.
+    /// The journal is read again: the branch can take over the promise once this process's call of the
+    /// resource manager has returned.
     BackOff,
-    /// The promise is [inherited](is_inherited), so the vote waits until no other process is applying the lost cluster's decision.
+    /// The promise is [inherited](is_inherited), so the vote waits until no other process is applying the
+    /// lost cluster's decision.
     AskPeers,
 }
 
-/// Continues [`Route::Adopt`]. The promise was made to the cluster `promised_to`, and the participant belongs to `current`.
+/// Continues [`Route::Adopt`]. The promise was made to the cluster `promised_to`, and the participant belongs
+/// to `current`.
 pub fn after_adoption(
     replacement: Replacement,
     input: &BranchInput,

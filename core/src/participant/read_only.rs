@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::{Timestamp, TransactionId};
 
-/// How long after its deadline a participant remembers a read-only branch: a new leader may request the vote again until the deadline, and
-/// its message may be late.
+/// How long after its deadline a participant remembers a read-only branch: a new leader may request the vote
+/// again until the deadline, and its message may be late.
 const MARGIN: Duration = Duration::from_secs(10);
 
-/// The read-only branches that stay in memory, so that a new leader that retries a Prepare gets the same vote (R6). These branches have no
-/// journal record.
+/// The read-only branches that stay in memory, so that a new leader that retries a Prepare gets the same vote
+/// (R6). These branches have no journal record.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOnlyBranches {
     max: usize,
@@ -27,8 +27,8 @@ impl ReadOnlyBranches {
         }
     }
 
-    /// Adds a branch, and returns the evicted ones. It evicts all expired branches, and then those with the earliest deadlines until at
-    /// most `max` remain (R14).
+    /// Adds a branch, and returns the evicted ones. It evicts all expired branches, and then those with the
+    /// earliest deadlines until at most `max` remain (R14).
     pub fn insert(
         &mut self,
         transaction: TransactionId,

@@ -1,4 +1,5 @@
-//! Derives recovered branches from the journal's records, and checks the resource manager's prepared work against them.
+//! Derives recovered branches from the journal's records, and checks the resource manager's prepared work
+//! against them.
 
 use std::collections::BTreeMap;
 
@@ -56,8 +57,8 @@ impl Recovery {
         branches.filter(|recovered| recovered.branch.in_doubt().is_some())
     }
 
-    /// Removes the finished branches, so that memory does not grow with the journal. If later records name the same transactions, the
-    /// driver has to check them for contradictions itself.
+    /// Removes the finished branches, so that memory does not grow with the journal. If later records name
+    /// the same transactions, the driver has to check them for contradictions itself.
     pub fn take_finished(&mut self) -> Vec<RecoveredBranch> {
         let is_in_doubt =
             |(_, recovered): &(TransactionId, RecoveredBranch)| recovered.branch.in_doubt().is_some();
@@ -75,8 +76,8 @@ impl Recovery {
 }
 
 impl RecoveredBranch {
-    /// The redo data of a branch in doubt; otherwise `None`. The resource manager restores its holds from this data before the participant
-    /// serves requests (R3).
+    /// The redo data of a branch in doubt; otherwise `None`. The resource manager restores its holds from
+    /// this data before the participant serves requests (R3).
     pub fn redo_to_restore(&self) -> Option<&Bytes> {
         let promise = self.branch.in_doubt()?;
         (!mutants::is_on(Mutant::M19)).then_some(&promise.redo)
@@ -92,8 +93,9 @@ pub enum RecoveryConflict {
     Closed,
 }
 
-/// Checks that a starting participant may abort work that the resource manager has prepared, but for which no branch is in doubt. `finish`
-/// is the recorded end of the branch, and `durable` the watermark below which the participant may have forgotten branches.
+/// Checks that a starting participant may abort work that the resource manager has prepared, but for which no
+/// branch is in doubt. `finish` is the recorded end of the branch, and `durable` the watermark below which
+/// the participant may have forgotten branches.
 ///
 /// # Errors
 ///

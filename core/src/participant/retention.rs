@@ -4,20 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::{Position, TransactionId};
 
-/// Maximum extents in the index. Above the limit, the index merges the smallest pair of adjacent extents. The limit exists because every
-/// bookmark contains all extents, and must not grow with the retention window. Merging delays the release of records by about 1% of the
-/// window.
+/// Maximum extents in the index. Above the limit, the index merges the smallest pair of adjacent extents. The
+/// limit exists because every bookmark contains all extents, and must not grow with the retention window.
+/// Merging delays the release of records by about 1% of the window.
 pub const MAX_EXTENTS: usize = 256;
 
-/// Maximum Prepared records that a bookmark lists, oldest first. Only a large number of branches in flight exceeds the limit. Replay then
-/// reads the journal from the first omitted record on.
+/// Maximum Prepared records that a bookmark lists, oldest first. Only a large number of branches in flight
+/// exceeds the limit. Replay then reads the journal from the first omitted record on.
 const MAX_BOOKMARK_PROMISES: usize = 1024;
 
-/// The index of needed journal records: enough to retain every prepared branch, and to rebuild a lost branch table.
+/// The index of needed journal records: enough to retain every prepared branch, and to rebuild a lost branch
+/// table.
 ///
-/// An *end record* is the Committed or Aborted record of a branch. A Prepared record is needed until the branch's end record is durable and
-/// its outcome is in the branch table. An end record is needed until its transaction is closed. All records before the first needed one can
-/// be released.
+/// An *end record* is the Committed or Aborted record of a branch. A Prepared record is needed until the
+/// branch's end record is durable and its outcome is in the branch table. An end record is needed until its
+/// transaction is closed. All records before the first needed one can be released.
 #[derive(Clone, Debug, Default)]
 pub struct RetentionIndex {
     /// The number of end records that fills an extent; a merged extent has more. Extents are released whole.
@@ -108,7 +109,8 @@ impl RetentionIndex {
         self.promises.remove(&transaction);
     }
 
-    /// The first record that is still needed under the durable watermark `below`; none if no record is needed.
+    /// The first record that is still needed under the durable watermark `below`; none if no record is
+    /// needed.
     pub fn first_needed(&mut self, below: TransactionId) -> Option<Position> {
         while self.ends.front().is_some_and(|extent| extent.highest < below) {
             self.ends.pop_front();
@@ -117,8 +119,8 @@ impl RetentionIndex {
         self.promises.values().copied().chain(ends).min()
     }
 
-    /// A snapshot of the index for a bookmark; none before any branch has ended. The outcome of the latest end record must already be in
-    /// the branch table.
+    /// A snapshot of the index for a bookmark; none before any branch has ended. The outcome of the latest
+    /// end record must already be in the branch table.
     pub fn covered_part(&self) -> Option<CoveredPart> {
         let (position, transaction) = self.last_end?;
         let earlier = self.promises.values().filter(|promise| **promise < position);

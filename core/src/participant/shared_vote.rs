@@ -1,5 +1,5 @@
-//! Decides which votes a process with a shared journal withholds. A cluster that replaces a lost one would treat these votes as proof that
-//! the participant has not committed.
+//! Decides which votes a process with a shared journal withholds. A cluster that replaces a lost one would
+//! treat these votes as proof that the participant has not committed.
 
 use super::watermark::Watermark;
 use crate::table::ClusterIdentity;
@@ -14,7 +14,8 @@ pub enum WithheldVote {
     Inherited,
 }
 
-/// Whether a promise was made to a lost cluster. Another process may be applying that cluster's decision, which the journal does not show.
+/// Whether a promise was made to a lost cluster. Another process may be applying that cluster's decision,
+/// which the journal does not show.
 pub fn is_inherited(promised_to: Option<ClusterIdentity>, current: Option<ClusterIdentity>) -> bool {
     promised_to != current
 }

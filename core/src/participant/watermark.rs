@@ -1,12 +1,14 @@
-//! The watermark at a participant, and admission control for inputs whose transaction id is closed or far ahead (R7).
+//! The watermark at a participant, and admission control for inputs whose transaction id is closed or far
+//! ahead (R7).
 
 use std::time::Duration;
 
 use crate::{BranchInput, Timestamp, TransactionId};
 
-/// How far ahead of the local clock a watermark or a new id may lie. The limit allows for a difference of one day between the coordinators'
-/// time and this clock. Ignoring a valid watermark for a while is harmless (R8). A watermark further ahead is damaged or forged: with it
-/// the participant would refuse every transaction until that time.
+/// How far ahead of the local clock a watermark or a new id may lie. The limit allows for a difference of one
+/// day between the coordinators' time and this clock. Ignoring a valid watermark for a while is harmless
+/// (R8). A watermark further ahead is damaged or forged: with it the participant would refuse every
+/// transaction until that time.
 pub const MAX_AHEAD: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 
 /// The highest watermark that a participant has received. Transactions below it are closed. It only rises.
@@ -71,16 +73,17 @@ impl Watermark {
         self.0 > Some(transaction)
     }
 
-    /// Whether an id is too far ahead. A record with this id would pin its part of the journal until the watermark passes the id. A branch
-    /// that promised under this id would never get a decision, because coordinators check ids more strictly.
+    /// Whether an id is too far ahead. A record with this id would pin its part of the journal until the
+    /// watermark passes the id. A branch that promised under this id would never get a decision, because
+    /// coordinators check ids more strictly.
     pub fn is_far_ahead(self, transaction: TransactionId, now: Timestamp) -> bool {
         // The local clock may be a day behind (R8), but the watermark's timestamp is certainly in the past.
         let now = self.0.map_or(now, |below| now.max(below.timestamp()));
         transaction.timestamp() > now.after(MAX_AHEAD)
     }
 
-    /// Decides how to handle an input for an unknown branch. `durable` reads the watermark below which the participant may have forgotten
-    /// branches, and is called only when needed.
+    /// Decides how to handle an input for an unknown branch. `durable` reads the watermark below which the
+    /// participant may have forgotten branches, and is called only when needed.
     pub fn admit(
         self,
         transaction: TransactionId,
@@ -92,14 +95,16 @@ impl Watermark {
         match (self.age(transaction, now), input) {
             (Age::Closed, BranchInput::Prepare(_) | BranchInput::Join(_)) => Admission::Expired,
             (Age::FarAhead, BranchInput::Prepare(_) | BranchInput::Join(_)) => Admission::Premature,
-            // No tombstone is needed: if the Abort has overtaken a Prepare, the participant refuses that Prepare by its id alone.
+            // No tombstone is needed: if the Abort has overtaken a Prepare, the participant refuses that
+            // Prepare by its id alone.
             (Age::Closed | Age::FarAhead, BranchInput::Abort) => Admission::Acknowledge,
-            // A Commit implies a promise, and a promise is kept until its end is recorded (R1, R3). So a branch that is unknown and closed
-            // was committed and forgotten. The Commit can still arrive if the participant learnt the decision from an inquiry, because the
-            // coordinator redelivers it until it is acknowledged.
+            // A Commit implies a promise, and a promise is kept until its end is recorded (R1, R3). So a
+            // branch that is unknown and closed was committed and forgotten. The Commit can still arrive if
+            // the participant learnt the decision from an inquiry, because the coordinator redelivers it
+            // until it is acknowledged.
             (Age::Closed, BranchInput::Commit { .. }) if is_forgotten() => Admission::Acknowledge,
-            // Any other Commit claims a promise that was never given, and the branch refuses it (R9). The other inputs record nothing
-            // about an unknown branch.
+            // Any other Commit claims a promise that was never given, and the branch refuses it (R9). The
+            // other inputs record nothing about an unknown branch.
             (
                 Age::Closed | Age::FarAhead,
                 BranchInput::Commit { .. }

@@ -7,7 +7,8 @@ const CALLER_BYTES: usize = 128;
 const COMMAND_BYTES: usize = 384;
 const FAILURE_BYTES: usize = 768;
 
-/// The outcome of a command. The trail has a quota per outcome, so refused commands cannot evict successful ones.
+/// The outcome of a command. The trail has a quota per outcome, so refused commands cannot evict successful
+/// ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum CommandOutcome {
     /// The command succeeded.
@@ -74,7 +75,8 @@ impl AuditEntry {
     }
 }
 
-/// Prevents log injection: arguments come from callers, who must not be able to forge lines in a log or on a terminal.
+/// Prevents log injection: arguments come from callers, who must not be able to forge lines in a log or on a
+/// terminal.
 fn sanitize(text: &str, limit: usize) -> String {
     const CUT: char = '…';
     let mut kept = String::new();

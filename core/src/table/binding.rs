@@ -1,15 +1,17 @@
 //! Bindings of idempotency keys to transactions (R12).
 //!
-//! Keys are scoped to clients: equal keys of two clients are separate keys. A key that was bound without TLS, or below
-//! [`Level::OWNERSHIP`], has no owner and refers to the same transaction for every client. A caller without TLS is anonymous, and finds the
-//! binding of its request regardless of the owner. So a client may retry a request while its processes switch TLS on or off.
+//! Keys are scoped to clients: equal keys of two clients are separate keys. A key that was bound without TLS,
+//! or below [`Level::OWNERSHIP`], has no owner and refers to the same transaction for every client. A caller
+//! without TLS is anonymous, and finds the binding of its request regardless of the owner. So a client may
+//! retry a request while its processes switch TLS on or off.
 //!
-//! The name of a client may come from a node's configuration, so it may differ between two leaders. A retry must not run again for that
-//! reason. So from [`Level::KEY_HOLDERS`] on a binding also records the holder of the certificate, and a holder never binds a key twice.
+//! The name of a client may come from a node's configuration, so it may differ between two leaders. A retry
+//! must not run again for that reason. So from [`Level::KEY_HOLDERS`] on a binding also records the holder of
+//! the certificate, and a holder never binds a key twice.
 //!
-//! Each key has a shared slot, which holds the first client's binding and lists the other clients, whose bindings are in slots of their
-//! own. The shared slot stays occupied while any of these bindings is in use. So a lookup finds all bindings without a scan, which could
-//! wait for the disk.
+//! Each key has a shared slot, which holds the first client's binding and lists the other clients, whose
+//! bindings are in slots of their own. The shared slot stays occupied while any of these bindings is in use.
+//! So a lookup finds all bindings without a scan, which could wait for the disk.
 
 use std::collections::BTreeSet;
 
@@ -30,13 +32,15 @@ pub(crate) enum Lookup {
     },
 }
 
-/// Looks up a key. `asked` is the binding that the caller would create; it has no owner if the caller does not use TLS.
+/// Looks up a key. `asked` is the binding that the caller would create; it has no owner if the caller does
+/// not use TLS.
 pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) -> Result<Lookup, V::Error> {
     let shared = KeySlot::from(key.clone());
     let Some(client) = &asked.owner else {
         return look_in_all(view, shared, asked);
     };
-    // Look in the client's own slot first: after that slot was filled, the shared slot may have been released and taken by another client.
+    // Look in the client's own slot first: after that slot was filled, the shared slot may have been released
+    // and taken by another client.
     let own = match look_in(view, KeySlot::of(key, client))? {
         bound @ Lookup::Bound(_) => return Ok(bound),
         free @ Lookup::Free { .. } => free,
@@ -49,7 +53,8 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
     })
 }
 
-/// Looks up a key for a caller without TLS. The caller may be any client, so its binding is found by transaction id or request hash.
+/// Looks up a key for a caller without TLS. The caller may be any client, so its binding is found by
+/// transaction id or request hash.
 fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lookup, V::Error> {
     let key = shared.key.clone();
     let found = look_in(view, shared)?;
@@ -60,8 +65,8 @@ fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lo
     let mut equal = bound.iter().filter(|one| one.request_hash == asked.request_hash);
     Ok(match (equal.next(), equal.next()) {
         (Some(own), None) => Lookup::Bound(own.clone()),
-        // Two clients have bound equal requests, so the caller could get the other client's outcome. `RequestHash::NONE` matches no
-        // request, so the coordinator refuses the caller.
+        // Two clients have bound equal requests, so the caller could get the other client's outcome.
+        // `RequestHash::NONE` matches no request, so the coordinator refuses the caller.
         (Some(either), Some(_)) => Lookup::Bound(Binding {
             request_hash: RequestHash::NONE,
             ..either.clone()
@@ -101,7 +106,8 @@ fn look_in<V: View>(view: &V, slot: KeySlot) -> Result<Lookup, V::Error> {
     Ok(Lookup::Free { slot, former })
 }
 
-/// A key is free once its transaction is closed and has no record: it was forgotten, or never decided and never will be.
+/// A key is free once its transaction is closed and has no record: it was forgotten, or never decided and
+/// never will be.
 fn is_free<V: View>(view: &V, binding: &Binding) -> Result<bool, V::Error> {
     let closed = view.horizon()?.has_closed(binding.transaction);
     Ok(closed && view.record(binding.transaction)?.is_none())
@@ -128,7 +134,8 @@ pub(super) fn bind<V: View>(
     {
         return Ok((Vec::new(), CommandResult::Bound(known)));
     }
-    // A closed transaction cannot take a key. This also keeps a replayed log entry from binding a released key again.
+    // A closed transaction cannot take a key. This also keeps a replayed log entry from binding a released
+    // key again.
     let horizon = view.horizon()?;
     if horizon.has_closed(binding.transaction) {
         let watermark = horizon.watermark;
@@ -174,7 +181,8 @@ pub(super) fn release<V: View>(
     Ok((changes, CommandResult::Released))
 }
 
-/// Refills a released shared slot with another client's binding, so that the slot still lists the remaining clients.
+/// Refills a released shared slot with another client's binding, so that the slot still lists the remaining
+/// clients.
 fn refill<V: View>(
     view: &V,
     shared: &KeySlot,

@@ -53,8 +53,8 @@ pub enum Command {
         transactions: Vec<TransactionId>,
         /// The members that have acknowledged all of them.
         participants: Members,
-        /// The durable end of each member's journal when it acknowledged, which covers its records of these decisions. A member may omit
-        /// it.
+        /// The durable end of each member's journal when it acknowledged, which covers its records of these
+        /// decisions. A member may omit it.
         witnesses: BTreeMap<ParticipantId, Witness>,
     },
     /// Register a participant.
@@ -66,7 +66,8 @@ pub enum Command {
     },
     /// Advance the cluster time and the watermark.
     Advance(Horizon),
-    /// Forget these transactions, if they are closed, their retention window has passed, and no member needs their records.
+    /// Forget these transactions, if they are closed, their retention window has passed, and no member needs
+    /// their records.
     Forget {
         /// The candidates for removal.
         transactions: Vec<TransactionId>,
@@ -106,19 +107,20 @@ pub enum Command {
 pub enum CommandResult {
     /// The recorded decision: the proposed or an earlier one.
     Decided(DecisionRecord),
-    /// Not recorded: the Commit is based on votes of earlier generations of these participants, which may have lost their promises.
-    /// Their votes must be requested again (R11).
+    /// Not recorded: the Commit is based on votes of earlier generations of these participants, which may
+    /// have lost their promises. Their votes must be requested again (R11).
     Superseded {
         /// The members that must vote again.
         participants: Members,
     },
-    /// Not recorded: the transaction is closed and has no record (R7). It may have been decided and forgotten, or never have
-    /// started.
+    /// Not recorded: the transaction is closed and has no record (R7). It may have been decided and
+    /// forgotten, or never have started.
     Expired {
         /// Transactions below it are closed.
         watermark: TransactionId,
     },
-    /// The acknowledgement is recorded, except for unknown transactions and for members that have restarted since.
+    /// The acknowledgement is recorded, except for unknown transactions and for members that have restarted
+    /// since.
     Acknowledged,
     /// Cluster time and watermark are at least the proposed ones.
     Advanced,
@@ -130,7 +132,8 @@ pub enum CommandResult {
     Released,
     /// The participant is registered.
     Registered,
-    /// Not registered: the participant lacks records that it once had, or runs on a second copy of its data (R11).
+    /// Not registered: the participant lacks records that it once had, or runs on a second copy of its data
+    /// (R11).
     Outdated {
         /// The registration that the table keeps.
         known: RegistryEntry,

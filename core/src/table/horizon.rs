@@ -5,10 +5,12 @@ use crate::{Timestamp, TransactionId};
 /// Cluster time and watermark (R7), which only rise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Horizon {
-    /// Cluster time. It never advances past a majority's clocks, and runs at most 1/[`CATCH_UP`](super::CATCH_UP) faster than the leaders'
-    /// monotonic clocks, so no wall clock can make it jump (R8).
+    /// Cluster time. It never advances past a majority's clocks, and runs at most
+    /// 1/[`CATCH_UP`](super::CATCH_UP) faster than the leaders' monotonic clocks, so no wall clock can make
+    /// it jump (R8).
     pub time: Timestamp,
-    /// Transactions with smaller ids are closed: the table accepts no decision for them, and forgets records that no member needs.
+    /// Transactions with smaller ids are closed: the table accepts no decision for them, and forgets records
+    /// that no member needs.
     pub watermark: TransactionId,
 }
 

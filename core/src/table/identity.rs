@@ -5,8 +5,8 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-/// Identity of a cluster: 128 random bits, drawn when it forms. A cluster whose nodes all lost their data forms anew under its old name,
-/// with a new identity.
+/// Identity of a cluster: 128 random bits, drawn when it forms. A cluster whose nodes all lost their data
+/// forms anew under its old name, with a new identity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterIdentity(u128);
 
@@ -46,8 +46,8 @@ impl FromStr for ClusterIdentity {
     }
 }
 
-/// A malformed identity. The message points to the participants' errors, because operators enter only the identity of a lost cluster,
-/// which `unanimo status` does not show.
+/// A malformed identity. The message points to the participants' errors, because operators enter only the
+/// identity of a lost cluster, which `unanimo status` does not show.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{text:?} is not a cluster identity: use the 32 hexadecimal digits from the errors of its participants"
@@ -56,7 +56,8 @@ pub struct IdentityError {
     text: String,
 }
 
-/// The identities of the lost clusters that a cluster replaces, latest first. A full list drops its oldest entry.
+/// The identities of the lost clusters that a cluster replaces, latest first. A full list drops its oldest
+/// entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Predecessors([Option<ClusterIdentity>; 4]);
 

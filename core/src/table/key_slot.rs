@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use crate::{ClientId, IdempotencyKey, RequestHash, TransactionId};
 
-/// The binding of an idempotency key. It is recorded before any message is sent to a member, so that a new leader finds the
-/// only transaction that may have been started under the key.
+/// The binding of an idempotency key. It is recorded before any message is sent to a member, so that a new
+/// leader finds the only transaction that may have been started under the key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Binding {
     /// The only transaction that may run under the key.
@@ -20,7 +20,8 @@ pub struct Binding {
     pub others: BTreeSet<ClientId>,
 }
 
-/// A hash of the names in a certificate, which renewals keep. Unlike the client's name, it does not depend on a node's configuration.
+/// A hash of the names in a certificate, which renewals keep. Unlike the client's name, it does not depend on
+/// a node's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HolderId(pub [u8; 16]);
 
@@ -29,7 +30,8 @@ pub struct HolderId(pub [u8; 16]);
 pub struct KeySlot {
     /// The idempotency key that the client chose.
     pub key: IdempotencyKey,
-    /// The client of the slot. None for the key's shared slot, which the first client to use the key occupies.
+    /// The client of the slot. None for the key's shared slot, which the first client to use the key
+    /// occupies.
     pub client: Option<ClientId>,
 }
 

@@ -2,15 +2,16 @@
 
 use super::Command;
 
-/// Maximum number of transactions in one command. The command rewrites their records, up to 16 KiB each, and the table applies all
-/// changes of a log entry in one batch.
+/// Maximum number of transactions in one command. The command rewrites their records, up to 16 KiB each, and
+/// the table applies all changes of a log entry in one batch.
 const MAX_TRANSACTIONS: usize = 32;
 
 impl Command {
-    /// Merges the following command `next` into this one. Returns false, and changes nothing, if the commands cannot be merged.
+    /// Merges the following command `next` into this one. Returns false, and changes nothing, if the commands
+    /// cannot be merged.
     ///
-    /// Only acknowledgements by the same members in the same generations can be merged. They are frequent: every committed transaction has
-    /// one.
+    /// Only acknowledgements by the same members in the same generations can be merged. They are frequent:
+    /// every committed transaction has one.
     pub fn merge(&mut self, next: &Self) -> bool {
         let (
             Self::Acknowledge {

@@ -23,15 +23,15 @@ pub struct DecisionRecord {
 }
 
 impl DecisionRecord {
-    /// Whether this record is the outcome of the request `asked`. That holds if the hashes match, or if the record is an abort without a
-    /// request hash, which applies to every request under its id (R12).
+    /// Whether this record is the outcome of the request `asked`. That holds if the hashes match, or if the
+    /// record is an abort without a request hash, which applies to every request under its id (R12).
     pub fn is_for(&self, asked: RequestHash) -> bool {
         let for_every_request = self.request_hash == RequestHash::NONE && !self.decision.is_commit();
         asked == self.request_hash || for_every_request
     }
 
-    /// The decision for a branch of the request `asked`. If the id belongs to another request, the result is Abort, because `asked` can
-    /// never commit (R12).
+    /// The decision for a branch of the request `asked`. If the id belongs to another request, the result is
+    /// Abort, because `asked` can never commit (R12).
     pub fn decision_for(&self, asked: RequestHash) -> Decision {
         if self.is_for(asked) {
             self.decision.clone()
@@ -45,16 +45,18 @@ impl DecisionRecord {
         self.unacknowledged.is_empty()
     }
 
-    /// Whether every member has to acknowledge the decision. An abort need not be delivered, because a member in doubt inquires.
+    /// Whether every member has to acknowledge the decision. An abort need not be delivered, because a member
+    /// in doubt inquires.
     pub fn needs_acknowledgements(&self) -> bool {
         self.decision.is_commit()
     }
 
-    /// Whether the record may be forgotten (R7): the id is closed, so nothing is decided under it again, and a whole retention
-    /// window has passed since it was recorded, independent of the timestamp in the id.
+    /// Whether the record may be forgotten (R7): the id is closed, so nothing is decided under it again, and
+    /// a whole retention window has passed since it was recorded, independent of the timestamp in the id.
     ///
-    /// The cluster answers an inquiry about a closed transaction without a record with Abort (presumed abort). So it must keep a commit
-    /// until every member has acknowledged it, but may forget an unacknowledged abort.
+    /// The cluster answers an inquiry about a closed transaction without a record with Abort (presumed
+    /// abort). So it must keep a commit until every member has acknowledged it, but may forget an
+    /// unacknowledged abort.
     pub fn may_be_forgotten(
         &self,
         transaction: TransactionId,
@@ -68,15 +70,15 @@ impl DecisionRecord {
     }
 }
 
-/// The high-water mark of a participant's journal. A participant that registers with a lower witness runs on an old copy of its data, and
-/// the cluster refuses it (R11).
+/// The high-water mark of a participant's journal. A participant that registers with a lower witness runs on
+/// an old copy of its data, and the cluster refuses it (R11).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Witness {
     /// The generation of the registration or vote.
     pub generation: Generation,
-    /// In a vote, the position of the promise in the journal. In a registration, the end of the journal at the start: see
-    /// [`RegistrationPosition`](crate::RegistrationPosition). In an acknowledgement, the durable end of the journal. In the table, the
-    /// highest of these.
+    /// In a vote, the position of the promise in the journal. In a registration, the end of the journal at
+    /// the start: see [`RegistrationPosition`](crate::RegistrationPosition). In an acknowledgement, the
+    /// durable end of the journal. In the table, the highest of these.
     pub position: Position,
 }
 

@@ -21,8 +21,8 @@ pub struct RegistryEntry {
     pub witness: Witness,
 }
 
-/// The registration of a participant with a single process, as `Client::register` takes it. Its fields are part of the client's released
-/// interface.
+/// The registration of a participant with a single process, as `Client::register` takes it. Its fields are
+/// part of the client's released interface.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Registration {
     /// The address at which coordinators call the participant, as `host:port`.
@@ -38,18 +38,20 @@ pub enum Addresses {
     None,
     /// The address of the process with the participant's journal.
     One(String),
-    /// The addresses of equivalent processes that share the participant's journal, for example in a database. From
-    /// [`Level::SHARED_JOURNAL`] on.
+    /// The addresses of equivalent processes that share the participant's journal, for example in a database.
+    /// From [`Level::SHARED_JOURNAL`] on.
     ///
-    /// The generation and the positions belong to the journal, not to a process. So all processes register the same generation, and any of
-    /// them registers the whole set when it changes. Each change of the set advances the journal position, as a promise does. So the table
-    /// refuses a registration that the network has delayed. A process that registers a stale set corrects it after its next heartbeat.
+    /// The generation and the positions belong to the journal, not to a process. So all processes register
+    /// the same generation, and any of them registers the whole set when it changes. Each change of the set
+    /// advances the journal position, as a promise does. So the table refuses a registration that the network
+    /// has delayed. A process that registers a stale set corrects it after its next heartbeat.
     Shared(BTreeSet<String>),
 }
 
 impl RegistryEntry {
-    /// The final registration, which marks a participant's data as lost. It voids all earlier promises, and keeps any copy of the data from
-    /// registering (R11). So the participant needs no decision, and a commit need not be kept for it (R7).
+    /// The final registration, which marks a participant's data as lost. It voids all earlier promises, and
+    /// keeps any copy of the data from registering (R11). So the participant needs no decision, and a commit
+    /// need not be kept for it (R7).
     pub fn of_lost() -> Self {
         Self {
             addresses: Addresses::None,
@@ -67,8 +69,8 @@ impl RegistryEntry {
         self.addresses == Addresses::None
     }
 
-    /// Whether the generation or the addresses differ from an earlier entry. The position is ignored, because decisions advance it without
-    /// a registration.
+    /// Whether the generation or the addresses differ from an earlier entry. The position is ignored, because
+    /// decisions advance it without a registration.
     pub fn has_registered_since(&self, earlier: &Self) -> bool {
         self.witness.generation != earlier.witness.generation || self.addresses != earlier.addresses
     }

@@ -16,22 +16,26 @@ const MAX_VALIDITY: Duration = DAY.saturating_mul(3650);
 /// An entry of the revocation list.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Revocation {
-    /// The cluster time at which the table drops the entry. It is later than the certificate's expiry: see [`revoked_until`].
+    /// The cluster time at which the table drops the entry. It is later than the certificate's expiry: see
+    /// [`revoked_until`].
     pub expires: Timestamp,
-    /// The certificate of the revoking operator. None without TLS, and below [`Level::OWNERSHIP`](super::Level::OWNERSHIP).
+    /// The certificate of the revoking operator. None without TLS, and below
+    /// [`Level::OWNERSHIP`](super::Level::OWNERSHIP).
     pub by: Option<SerialNumber>,
 }
 
-/// The time at which the revocation of a certificate ends. `expires` is the certificate's expiry, if known. The revocation lasts a day
-/// longer, because a node whose clock is behind cluster time would still accept the certificate.
+/// The time at which the revocation of a certificate ends. `expires` is the certificate's expiry, if known.
+/// The revocation lasts a day longer, because a node whose clock is behind cluster time would still accept
+/// the certificate.
 pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
     // Without an upper limit, revocations with false expiry dates could fill the list permanently.
     let latest = now.after(MAX_VALIDITY);
     expires.unwrap_or(latest).min(latest).after(DAY)
 }
 
-/// Whether an operator's certificate may revoke another certificate. Each certificate may use only half of the capacity that the others
-/// have left, so a leaked certificate cannot fill the list to prevent its own revocation.
+/// Whether an operator's certificate may revoke another certificate. Each certificate may use only half of
+/// the capacity that the others have left, so a leaked certificate cannot fill the list to prevent its own
+/// revocation.
 pub fn may_revoke(revoked: &BTreeMap<SerialNumber, Revocation>, by: Option<&SerialNumber>) -> bool {
     let own = revoked.values().filter(|known| known.by.as_ref() == by);
     revoked.len() + own.count() < MAX_REVOKED

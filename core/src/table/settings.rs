@@ -1,7 +1,9 @@
-//! Replicated settings of a cluster: the level of its replicated protocol, its identity, and its retention window.
+//! Replicated settings of a cluster: the level of its replicated protocol, its identity, and its retention
+//! window.
 //!
-//! A node of an earlier version silently drops fields that it does not know, which would make its table diverge. So each change of
-//! [`apply`](super::apply) is gated by a [`Level`], which the cluster reaches when every node supports it.
+//! A node of an earlier version silently drops fields that it does not know, which would make its table
+//! diverge. So each change of [`apply`](super::apply) is gated by a [`Level`], which the cluster reaches when
+//! every node supports it.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,27 +21,31 @@ pub const CATCH_UP: u32 = 64;
 pub struct Level(pub u32);
 
 impl Level {
-    /// Each node uses the retention window of its own configuration, which counts from the timestamp in a transaction's id.
+    /// Each node uses the retention window of its own configuration, which counts from the timestamp in a
+    /// transaction's id.
     pub const FIRST: Self = Self(0);
-    /// The cluster has [`Settings`]: an identity, and one retention window, which counts from the time at which a decision is recorded.
+    /// The cluster has [`Settings`]: an identity, and one retention window, which counts from the time at
+    /// which a decision is recorded.
     pub const SETTINGS: Self = Self(1);
     /// A participant may register [several addresses](super::Addresses::Shared).
     pub const SHARED_JOURNAL: Self = Self(2);
     /// The commands of operators are [recorded](super::AuditEntry), and certificates can be revoked.
     pub const AUDIT: Self = Self(3);
-    /// Idempotency keys belong to [clients](super::Binding::owner), and revocations to the [certificate](super::Revocation::by) that
-    /// made them.
+    /// Idempotency keys belong to [clients](super::Binding::owner), and revocations to the
+    /// [certificate](super::Revocation::by) that made them.
     pub const OWNERSHIP: Self = Self(4);
-    /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether an abort could contradict their
-    /// decisions.
+    /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether
+    /// an abort could contradict their decisions.
     pub const RECOVERY: Self = Self(5);
     /// The answer to an initiator waits until the members have applied the commit.
     pub const APPLIED: Self = Self(6);
-    /// Clients number the calls of interactive transactions, and leaders pass their [receipts](crate::Receipt) to the members.
+    /// Clients number the calls of interactive transactions, and leaders pass their
+    /// [receipts](crate::Receipt) to the members.
     pub const RECEIPTS: Self = Self(6);
     /// Replies name the cluster's identity, so that clients can pin it.
     pub const PINNING: Self = Self(6);
-    /// A key also belongs to the [holder](super::Binding::holder) of the certificate, whatever name a node gives it.
+    /// A key also belongs to the [holder](super::Binding::holder) of the certificate, whatever name a node
+    /// gives it.
     pub const KEY_HOLDERS: Self = Self(6);
     /// A new generation of a participant [waits](crate::succession) while the registered one runs.
     pub const SUCCESSION: Self = Self(6);
@@ -60,15 +66,16 @@ pub struct Settings {
     pub level: Level,
     /// The identity of the cluster.
     pub identity: ClusterIdentity,
-    /// The lost clusters that this one replaces: it was restored from a backup of them, or an operator has accepted their participants.
+    /// The lost clusters that this one replaces: it was restored from a backup of them, or an operator has
+    /// accepted their participants.
     pub predecessors: Predecessors,
     /// The retention window of decisions and their idempotency keys.
     pub window: Duration,
-    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a restore; the Unix epoch until
-    /// that time is known. The retention of earlier records counts from here.
+    /// Cluster time when the cluster formed or reached [`Level::SETTINGS`], or the first cluster time after a
+    /// restore; the Unix epoch until that time is known. The retention of earlier records counts from here.
     pub since: Timestamp,
-    /// When an operator last accepted the participants of a lost cluster; the Unix epoch if never. Needed because the lost cluster may have
-    /// run after `since`.
+    /// When an operator last accepted the participants of a lost cluster; the Unix epoch if never. Needed
+    /// because the lost cluster may have run after `since`.
     pub accepted: Timestamp,
 }
 
@@ -79,11 +86,12 @@ impl Settings {
         now >= recorded.after(retained_for(self.window)) || mutants::is_on(Mutant::M31)
     }
 
-    /// Whether a transaction without a record may have been decided by the lost cluster that this cluster replaces.
+    /// Whether a transaction without a record may have been decided by the lost cluster that this cluster
+    /// replaces.
     ///
-    /// The only evidence is the timestamp in the id. The cutoff is the first start of this cluster or the acceptance of the participants,
-    /// whichever is later. So the check misses a transaction if its initiator's clock was ahead by more than the time between the loss and
-    /// the cutoff.
+    /// The only evidence is the timestamp in the id. The cutoff is the first start of this cluster or the
+    /// acceptance of the participants, whichever is later. So the check misses a transaction if its
+    /// initiator's clock was ahead by more than the time between the loss and the cutoff.
     pub fn may_have_lost(&self, transaction: TransactionId) -> bool {
         let cutoff = self.since.max(self.accepted);
         !self.predecessors.is_empty() && (!self.has_time() || transaction.timestamp() < cutoff)
@@ -98,8 +106,9 @@ impl Settings {
         self.since != Timestamp::default()
     }
 
-    /// The horizon from which the leader advances. Like a new cluster, a restored cluster takes its time from the wall clocks, because the
-    /// lost cluster may have run long after the backup, and even after the restore.
+    /// The horizon from which the leader advances. Like a new cluster, a restored cluster takes its time from
+    /// the wall clocks, because the lost cluster may have run long after the backup, and even after the
+    /// restore.
     pub(crate) fn starting_horizon(&self, known: Horizon) -> Horizon {
         match self.has_time() {
             true => known,
@@ -110,8 +119,9 @@ impl Settings {
         }
     }
 
-    /// Holds the watermark of `next` at that of `known` during the first retention window of a cluster that replaces a lost one. A closed
-    /// transaction cannot be decided, and members of the lost cluster's transactions still need decisions.
+    /// Holds the watermark of `next` at that of `known` during the first retention window of a cluster that
+    /// replaces a lost one. A closed transaction cannot be decided, and members of the lost cluster's
+    /// transactions still need decisions.
     pub(crate) fn limit(&self, next: Horizon, known: Horizon) -> Horizon {
         let closes = self.has_time() && next.time >= self.since.after(retained_for(self.window));
         match self.predecessors.is_empty() || closes {
@@ -132,7 +142,8 @@ impl Settings {
 /// A change of the settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Setting {
-    /// Raises the level, once all nodes support it. The other fields are the initial settings of a cluster that has none.
+    /// Raises the level, once all nodes support it. The other fields are the initial settings of a cluster
+    /// that has none.
     Level {
         /// The level to raise the cluster to.
         level: Level,
@@ -147,8 +158,8 @@ pub enum Setting {
     Predecessor {
         /// The identity of the lost cluster.
         identity: ClusterIdentity,
-        /// The time of the acceptance, by a majority's clocks. Cluster time is unsuitable: it lags after an outage, so it may be earlier
-        /// than the loss.
+        /// The time of the acceptance, by a majority's clocks. Cluster time is unsuitable: it lags after an
+        /// outage, so it may be earlier than the loss.
         accepted: Timestamp,
     },
 }
@@ -185,7 +196,8 @@ impl Setting {
                 };
                 Some(Settings {
                     predecessors: earlier.with(identity),
-                    // Updated even for a known predecessor, which may have run since the restore or the last acceptance.
+                    // Updated even for a known predecessor, which may have run since the restore or the last
+                    // acceptance.
                     accepted: known.accepted.max(accepted),
                     ..known
                 })
@@ -196,8 +208,9 @@ impl Setting {
     }
 }
 
-/// Interval between steps of cluster time: a hundredth of the retention window, clamped to between one and ten seconds. Each step costs a
-/// log entry. For windows below 100 s, which are meant for tests, the interval is a tenth of the window.
+/// Interval between steps of cluster time: a hundredth of the retention window, clamped to between one and
+/// ten seconds. Each step costs a log entry. For windows below 100 s, which are meant for tests, the interval
+/// is a tenth of the window.
 pub fn time_step(window: Duration) -> Duration {
     const SECOND: Duration = Duration::from_secs(1);
     if window < SECOND * 100 {
@@ -206,13 +219,14 @@ pub fn time_step(window: Duration) -> Duration {
     (window / 100).clamp(SECOND, SECOND * 10)
 }
 
-/// Maximum step of cluster time. A record gets the time of the preceding step, so its timestamp may be early by this much.
+/// Maximum step of cluster time. A record gets the time of the preceding step, so its timestamp may be early
+/// by this much.
 pub fn max_time_step(window: Duration) -> Duration {
     time_step(window) * 2
 }
 
-/// The retention window in cluster time, with a margin so that records last for the whole window by every clock: cluster time may run fast,
-/// and a record gets the time of the preceding step.
+/// The retention window in cluster time, with a margin so that records last for the whole window by every
+/// clock: cluster time may run fast, and a record gets the time of the preceding step.
 ///
 /// [`apply`](super::apply) depends on the result, so a change of this formula needs a new [`Level`].
 pub fn retained_for(window: Duration) -> Duration {

@@ -13,8 +13,8 @@ const SHOWN_CHARACTERS: usize = 300;
 
 /// A host and a port, written `host:port`, with an IPv6 address in brackets.
 ///
-/// The parser ignores `http://`, a final slash and surrounding spaces, which often come with a pasted address. Addresses are compared as
-/// text, without name resolution.
+/// The parser ignores `http://`, a final slash and surrounding spaces, which often come with a pasted
+/// address. Addresses are compared as text, without name resolution.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// Without brackets.
@@ -62,7 +62,8 @@ impl Address {
         self.port
     }
 
-    /// Whether this is a wildcard address (`0.0.0.0`, `[::]`), which a server can bind to but others cannot call.
+    /// Whether this is a wildcard address (`0.0.0.0`, `[::]`), which a server can bind to but others cannot
+    /// call.
     pub fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
@@ -79,8 +80,8 @@ impl Address {
         Ok(Self { host, port })
     }
 
-    /// Parses an address in a configuration file. For compatibility, an IPv6 address may lack its brackets; the port then follows the last
-    /// colon.
+    /// Parses an address in a configuration file. For compatibility, an IPv6 address may lack its brackets;
+    /// the port then follows the last colon.
     pub fn with_bare_ipv6(text: &str) -> Result<Self, AddressError> {
         text.parse().or_else(|error: AddressError| {
             let bare = text.trim().rsplit_once(':').filter(|(host, _)| is_ipv6(host));
@@ -174,7 +175,8 @@ fn is_ipv6(host: &str) -> bool {
     address.parse::<Ipv6Addr>().is_ok() && !zone.is_empty() && has_name_characters(zone)
 }
 
-/// Whether a host name or zone has only valid characters. Underscores are invalid in host names, but common in container names.
+/// Whether a host name or zone has only valid characters. Underscores are invalid in host names, but common
+/// in container names.
 fn has_name_characters(name: &str) -> bool {
     name.bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))

@@ -1,10 +1,12 @@
-//! Formats errors with their chain of causes, because the outermost error of a library is often only "db error".
+//! Formats errors with their chain of causes, because the outermost error of a library is often only "db
+//! error".
 
 use std::any::Any;
 use std::error::Error;
 use std::iter::successors;
 
-/// The error and its causes in one line, outermost first: `db error: ERROR: relation "orders" does not exist`.
+/// The error and its causes in one line, outermost first: `db error: ERROR: relation "orders" does not
+/// exist`.
 ///
 /// A cause that the text contains already is not repeated.
 pub fn error_chain(error: &dyn Error) -> String {

@@ -1,4 +1,5 @@
-//! Parsing and formatting of text: addresses, paths, secrets, PEM files, error chains, abbreviations, and output to a terminal.
+//! Parsing and formatting of text: addresses, paths, secrets, PEM files, error chains, abbreviations, and
+//! output to a terminal.
 
 pub(crate) mod abbreviation;
 pub(crate) mod address;

@@ -1,7 +1,7 @@
 //! Paths in files, variables and options, where no shell expands them.
 //!
-//! A program takes `~/unanimo` for a folder named `~` in its working directory. Started from elsewhere, it finds no data there, and begins
-//! as if it were new.
+//! A program takes `~/unanimo` for a folder named `~` in its working directory. Started from elsewhere, it
+//! finds no data there, and begins as if it were new.
 
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Escapes untrusted text, which could otherwise forge or hide lines on a terminal.
 
-/// Whether a terminal may interpret the character instead of showing it: control characters, line separators, and bidirectional formatting
-/// characters.
+/// Whether a terminal may interpret the character instead of showing it: control characters, line separators,
+/// and bidirectional formatting characters.
 pub fn is_interpreted(character: char) -> bool {
     let bidi_marks = ['\u{61c}', '\u{200e}', '\u{200f}'];
     character.is_control()
@@ -14,8 +14,8 @@ pub fn in_one_line(text: &str) -> String {
     text.replace(is_interpreted, " ")
 }
 
-/// Keeps line breaks and tabs, and escapes the other characters that a terminal would interpret. The escapes use JSON syntax, so a JSON
-/// string keeps its meaning.
+/// Keeps line breaks and tabs, and escapes the other characters that a terminal would interpret. The escapes
+/// use JSON syntax, so a JSON string keeps its meaning.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {

@@ -9,13 +9,14 @@ use crate::{Operation, ParticipantId};
 
 /// SHA-256 over a request's members and their operations.
 ///
-/// Every `Prepare`, Prepared record and decision record carries it, so a new leader cannot confuse two requests under the same id.
+/// Every `Prepare`, Prepared record and decision record carries it, so a new leader cannot confuse two
+/// requests under the same id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestHash([u8; 32]);
 
 impl RequestHash {
-    /// Placeholder for an unknown request. An abort has this hash if it was requested while no leader was running the transaction. See
-    /// [`DecisionRecord::is_for`](crate::table::DecisionRecord::is_for).
+    /// Placeholder for an unknown request. An abort has this hash if it was requested while no leader was
+    /// running the transaction. See [`DecisionRecord::is_for`](crate::table::DecisionRecord::is_for).
     pub const NONE: Self = Self([0; 32]);
 
     /// Hash of a one-shot request: the members and their operations, sorted by name.
@@ -28,7 +29,8 @@ impl RequestHash {
         Self(hasher.finalize().into())
     }
 
-    /// Hash of an interactive transaction: its members only, because the coordinator does not know their operations.
+    /// Hash of an interactive transaction: its members only, because the coordinator does not know their
+    /// operations.
     pub fn of_members(members: &Members) -> Self {
         let mut hasher = Sha256::new_with_prefix(b"unanimo interactive v1");
         for participant in members {

@@ -1,4 +1,5 @@
-//! Identifiers of transactions, and names of participants, clusters, clients and operators. Generations of participants.
+//! Identifiers of transactions, and names of participants, clusters, clients and operators. Generations of
+//! participants.
 
 use std::fmt;
 use std::ops::Range;
@@ -35,7 +36,8 @@ const DIGIT_VALUES: [u8; 256] = {
 };
 const NO_DIGIT: u8 = 0xff;
 
-/// A globally unique transaction id: a version 7 UUID, which the initiator creates and keeps across retries (R12).
+/// A globally unique transaction id: a version 7 UUID, which the initiator creates and keeps across retries
+/// (R12).
 ///
 /// Ids are ordered by their timestamp, so that all ids below a watermark can be closed together (R7).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,7 +78,8 @@ impl TransactionId {
         Timestamp::from_unix_ms((self.0 >> 80) as u64)
     }
 
-    /// Passes the text form to `read`. Hot path: every message contains an id, and `format!` takes ten times as long.
+    /// Passes the text form to `read`. Hot path: every message contains an id, and `format!` takes ten times
+    /// as long.
     fn with_text<T>(self, read: impl FnOnce(&str) -> T) -> T {
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
         let mut text = [b'-'; UUID_BYTES];
@@ -101,7 +104,8 @@ impl fmt::Display for TransactionId {
 }
 
 impl From<TransactionId> for String {
-    /// The same text as `to_string`, but without the cost of a formatter, because every message contains an id.
+    /// The same text as `to_string`, but without the cost of a formatter, because every message contains an
+    /// id.
     fn from(id: TransactionId) -> Self {
         id.with_text(str::to_owned)
     }
@@ -123,7 +127,8 @@ impl FromStr for TransactionId {
         let text: &[u8; UUID_BYTES] = text.as_bytes().try_into().map_err(|_| malformed())?;
         let (mut bits, mut wrong) = (0, DASHES.iter().any(|dash| text[*dash] != b'-'));
         for group in GROUPS {
-            // Hot path: parses each group as a `u64`, which holds the longest group and is faster than `u128`.
+            // Hot path: parses each group as a `u64`, which holds the longest group and is faster than
+            // `u128`.
             let bits_of_group = 4 * group.len();
             let value = text[group].iter().fold(0_u64, |value, byte| {
                 let digit = DIGIT_VALUES[usize::from(*byte)];
@@ -187,7 +192,8 @@ name!(
     "participant"
 );
 name!(
-    /// The name of a coordinator cluster. Every message carries it, so that clusters cannot be confused (R11).
+    /// The name of a coordinator cluster. Every message carries it, so that clusters cannot be confused
+    /// (R11).
     ClusterId,
     "cluster"
 );
@@ -223,10 +229,11 @@ fn check_name(what: &'static str, name: &str) -> Result<(), IdError> {
     }
 }
 
-/// One run of a participant, from one start to the next. Each start makes its generation durable before it sends any message (R11).
+/// One run of a participant, from one start to the next. Each start makes its generation durable before it
+/// sends any message (R11).
 ///
-/// The high half counts the starts, so a later generation is greater. The low half is random or a hash, so that runs on copies of the same
-/// data differ.
+/// The high half counts the starts, so a later generation is greater. The low half is random or a hash, so
+/// that runs on copies of the same data differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation(pub u64);
 
@@ -258,8 +265,8 @@ impl fmt::Display for Generation {
     }
 }
 
-/// The position of a record in a participant's journal. Positions only increase. So if, at startup, the journal ends before the position of
-/// an earlier vote, it has lost records (R11).
+/// The position of a record in a participant's journal. Positions only increase. So if, at startup, the
+/// journal ends before the position of an earlier vote, it has lost records (R11).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position(pub u64);
 

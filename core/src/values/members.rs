@@ -11,8 +11,8 @@ use crate::ParticipantId;
 
 /// The participants of one transaction, sorted by name, so that replays are deterministic.
 ///
-/// Copy-on-write, because every message and record of a transaction contains the list. A new list does not allocate, because most lists
-/// stay empty.
+/// Copy-on-write, because every message and record of a transaction contains the list. A new list does not
+/// allocate, because most lists stay empty.
 #[derive(Clone, Default)]
 pub struct Members(Option<Arc<BTreeSet<ParticipantId>>>);
 

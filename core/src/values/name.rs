@@ -7,8 +7,8 @@ const INLINE: usize = 16;
 
 /// A name, ordered lexicographically.
 ///
-/// Hot path: every step of a transaction looks up its members in lists and maps. Comparing inline prefixes avoids a cache miss
-/// for each name.
+/// Hot path: every step of a transaction looks up its members in lists and maps. Comparing inline prefixes
+/// avoids a cache miss for each name.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Name {
     /// The prefix, padded with zero bytes. The padding is unambiguous, because no name contains a zero byte.

@@ -1,9 +1,10 @@
 //! Receipts: what a member of an interactive transaction must hold (R9).
 //!
-//! The application's calls to services pass through proxies, which may repeat a call, or deliver a copy of it late. And joined work is kept
-//! only in memory, so a participant that restarts can be left with a part of it. Therefore the client numbers its calls. A branch takes
-//! each operation of a call once, and keeps a receipt of what it holds. The client builds the same receipt from the replies that it has
-//! seen, and sends it with `Commit`. The branch promises only if the two are equal.
+//! The application's calls to services pass through proxies, which may repeat a call, or deliver a copy of it
+//! late. And joined work is kept only in memory, so a participant that restarts can be left with a part of
+//! it. Therefore the client numbers its calls. A branch takes each operation of a call once, and keeps a
+//! receipt of what it holds. The client builds the same receipt from the replies that it has seen, and sends
+//! it with `Commit`. The branch promises only if the two are equal.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,11 +49,13 @@ pub struct OperationId {
     pub generation: Generation,
     /// The call whose handler joins the operation.
     pub call: CallNumber,
-    /// How many operations this run of the handler has joined before. The handler of a repeated call starts at 0 again.
+    /// How many operations this run of the handler has joined before. The handler of a repeated call starts
+    /// at 0 again.
     pub index: u32,
 }
 
-/// The number of a call within its transaction, such as `3`. `3.1` is the first call that the handler of call 3 makes.
+/// The number of a call within its transaction, such as `3`. `3.1` is the first call that the handler of call
+/// 3 makes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallNumber(Vec<u32>);
 

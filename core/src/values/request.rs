@@ -9,10 +9,11 @@ use crate::{Members, Operation, ParticipantId, RequestHash};
 /// Size limits of requests (R14), which should be equal at all nodes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of members. Each costs a message and an fsync in both phases, and adds its name to the decision record, which
-    /// must stay below 16 KiB.
+    /// Maximum number of members. Each costs a message and an fsync in both phases, and adds its name to the
+    /// decision record, which must stay below 16 KiB.
     pub members: usize,
-    /// Maximum size of an operation in bytes. Its participant writes it to disk and keeps it in memory until the decision.
+    /// Maximum size of an operation in bytes. Its participant writes it to disk and keeps it in memory until
+    /// the decision.
     pub operation_bytes: usize,
 }
 

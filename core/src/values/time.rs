@@ -5,7 +5,8 @@ use std::time::Duration;
 
 /// Milliseconds since the Unix epoch by a node's wall clock.
 ///
-/// Clocks may jump in either direction at any node. Comparing timestamps may trigger an action, but never proves anything.
+/// Clocks may jump in either direction at any node. Comparing timestamps may trigger an action, but never
+/// proves anything.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
@@ -50,7 +51,8 @@ impl fmt::Display for Date {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0.0 / 1000;
         let (days, time) = (seconds / 86_400, seconds % 86_400);
-        // Years are counted from March here, so that the leap day is the last day of a year. Year 0 began 719 468 days before 1970.
+        // Years are counted from March here, so that the leap day is the last day of a year. Year 0 began 719
+        // 468 days before 1970.
         let days = days + 719_468;
         let (era, day) = (days / 146_097, days % 146_097);
         let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;

@@ -1,4 +1,5 @@
-//! An administrator's slips: a promise that is rolled back by hand, and a copy of a running participant that is started.
+//! An administrator's slips: a promise that is rolled back by hand, and a copy of a running participant that
+//! is started.
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
 //! The calls of an interactive transaction to one participant, behind a proxy that repeats them (R9).
 //!
-//! The application makes two calls, and commits. The proxy delivers two copies of each call, at any time after it was sent, and returns the
-//! reply of either. Each copy runs the service's handler, which joins up to two operations, may ignore their errors, and may reply at any
-//! point. The participant may restart, and a new leader may request the vote without a receipt. The application trusts every reply that
-//! does not say `refused`, so the rule holds without the client's own checks.
+//! The application makes two calls, and commits. The proxy delivers two copies of each call, at any time
+//! after it was sent, and returns the reply of either. Each copy runs the service's handler, which joins up
+//! to two operations, may ignore their errors, and may reply at any point. The participant may restart, and a
+//! new leader may request the vote without a receipt. The application trusts every reply that does not say
+//! `refused`, so the rule holds without the client's own checks.
 //!
-//! The model ends at the vote. What follows a promise is the same for every transaction, and the main model covers it.
+//! The model ends at the vote. What follows a promise is the same for every transaction, and the main model
+//! covers it.
 
 use std::collections::BTreeSet;
 

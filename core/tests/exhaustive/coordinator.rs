@@ -39,7 +39,8 @@ pub(crate) struct Node {
     pub(crate) running: BTreeMap<u8, RunningTransaction>,
 }
 
-/// Exposes a node's state to the `coordinator` rules. The node has applied every entry, and ids are never too far ahead.
+/// Exposes a node's state to the `coordinator` rules. The node has applied every entry, and ids are never too
+/// far ahead.
 struct Rules<'a> {
     model: &'a Protocol,
     state: &'a State,
@@ -143,7 +144,8 @@ impl State {
         }
     }
 
-    /// The answer to a query of the outcome after a read barrier. It is the same at every node, because all nodes read one table.
+    /// The answer to a query of the outcome after a read barrier. It is the same at every node, because all
+    /// nodes read one table.
     pub(crate) fn query_outcome(&self, model: &Protocol, transaction: u8) -> Result<OutcomeStep, Refusal> {
         let id = model.names.id(transaction);
         coordinator::outcome(&self.rules(model, 0), id, Freshness::Confirmed)
@@ -280,8 +282,8 @@ impl State {
                 "an inquiry is answered Abort without a record",
             );
         }
-        // The answer is checked only if the member is still in doubt. Otherwise the inquiry is late, and the member ignores the answer
-        // (R7).
+        // The answer is checked only if the member is still in doubt. Otherwise the inquiry is late, and the
+        // member ignores the answer (R7).
         if self.member(member).in_doubt(transaction) {
             self.check_outcome_sent(model, transaction, request, commit);
         } else {

@@ -54,8 +54,8 @@ pub(crate) enum Message {
     },
 }
 
-/// A message between a coordinator node and a member. Once sent it stays in flight: it may be delivered at any time, any number of
-/// times, or never, like in a real network.
+/// A message between a coordinator node and a member. Once sent it stays in flight: it may be delivered at
+/// any time, any number of times, or never, like in a real network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Envelope {
     pub(crate) node: u8,

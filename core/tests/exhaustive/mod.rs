@@ -1,10 +1,11 @@
 //! A model of the protocol for exhaustive exploration: every order of every step that a scope allows.
 //!
-//! [`State`] contains the real state machines of `unanimo-core`, and a driver without time and IO. A sent message stays in flight, so it
-//! may be late, lost or duplicated. Records are durable only after a sync, and a crash loses any suffix of the unsynced records. Two nodes
-//! may act as leader at the same time.
+//! [`State`] contains the real state machines of `unanimo-core`, and a driver without time and IO. A sent
+//! message stays in flight, so it may be late, lost or duplicated. Records are durable only after a sync, and
+//! a crash loses any suffix of the unsynced records. Two nodes may act as leader at the same time.
 //!
-//! Some violations, such as a duplicate effect, are not visible in a single state. The step that causes one records it in [`rule::Facts`].
+//! Some violations, such as a duplicate effect, are not visible in a single state. The step that causes one
+//! records it in [`rule::Facts`].
 
 mod administrator;
 mod calls;
@@ -100,7 +101,8 @@ pub(crate) enum Action {
         member: u8,
         node: u8,
     },
-    /// The leader crashes. Its pending proposals are committed if `keeps_proposals` is set, and lost otherwise.
+    /// The leader crashes. Its pending proposals are committed if `keeps_proposals` is set, and lost
+    /// otherwise.
     LeaderDies {
         keeps_proposals: bool,
     },
@@ -138,7 +140,8 @@ impl Protocol {
         self.scope.requests[usize::from(request)].1
     }
 
-    /// Only the first member sends notices, which limits the state space. The other one stands for a participant without them.
+    /// Only the first member sends notices, which limits the state space. The other one stands for a
+    /// participant without them.
     fn sends_notices(&self, member: u8) -> bool {
         self.scope.notices && member == 0
     }
@@ -341,7 +344,8 @@ impl Protocol {
         }
     }
 
-    /// In an `instant_sync` scope, makes the participants sync their records and apply their decisions immediately.
+    /// In an `instant_sync` scope, makes the participants sync their records and apply their decisions
+    /// immediately.
     fn settle(&self, state: &mut State) {
         for member in 0..MEMBERS as u8 {
             while !state.member(member).is_quiet() {

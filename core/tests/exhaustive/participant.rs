@@ -98,7 +98,8 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// A participant at its first start. If the scope checks generations, its registration is already confirmed.
+    /// A participant at its first start. If the scope checks generations, its registration is already
+    /// confirmed.
     pub(crate) fn new(model: &Protocol) -> Self {
         let generation = Generation::of_start(1, 0);
         let started = Record::Started {
@@ -268,7 +269,8 @@ impl State {
         }
     }
 
-    /// Refuses to start work for a closed id: a missing branch may have been forgotten (R7). Returns true if it answered the message.
+    /// Refuses to start work for a closed id: a missing branch may have been forgotten (R7). Returns true if
+    /// it answered the message.
     fn reject_if_closed(
         &mut self,
         model: &Protocol,
@@ -430,7 +432,8 @@ impl State {
         self.restart(model, member);
     }
 
-    /// A process crashes and loses its memory. Another process that shares the durable state takes over, in the same generation.
+    /// A process crashes and loses its memory. Another process that shares the durable state takes over, in
+    /// the same generation.
     pub(crate) fn lose_process(&mut self, model: &Protocol, member: u8, keep: usize) {
         self.drop_volatile_state(model, member, keep);
         self.recover(model, member);
@@ -652,7 +655,8 @@ impl State {
         self.send_notices(model, member, transaction);
     }
 
-    /// Only the decision releases a promise (R3), and a member that promised never aborts a committed transaction.
+    /// Only the decision releases a promise (R3), and a member that promised never aborts a committed
+    /// transaction.
     fn check_move(
         &mut self,
         model: &Protocol,
@@ -757,7 +761,8 @@ impl State {
                 }
                 BranchEffect::Refuse(_) => {
                     changed.pending_deliveries.remove(&transaction);
-                    // An old copy lacks its promise, and may get the decision before the cluster refuses the copy.
+                    // An old copy lacks its promise, and may get the decision before the cluster refuses the
+                    // copy.
                     if changed.has_old_copy {
                         continue;
                     }
@@ -773,7 +778,8 @@ impl State {
         }
     }
 
-    /// Takes the pending calls of this node. A node runs one request per id, so all these calls are for the same request.
+    /// Takes the pending calls of this node. A node runs one request per id, so all these calls are for the
+    /// same request.
     fn take_callers_of(&mut self, member: u8, transaction: u8, node: u8) -> Vec<(u8, u8)> {
         let changed = self.member_mut(member);
         let waiting = changed.callers.remove(&transaction).unwrap_or_default();
@@ -912,7 +918,8 @@ impl Member {
         self.disk.contains(&self.registered_record())
     }
 
-    /// The witness for a registration: the journal's end at startup until the generation is confirmed, and its current end after that.
+    /// The witness for a registration: the journal's end at startup until the generation is confirmed, and
+    /// its current end after that.
     fn witness_to_register(&self) -> Witness {
         match self.is_registered() {
             true => Witness {

@@ -14,7 +14,7 @@ use super::state::State;
 
 type Check = fn(&Protocol, &State) -> bool;
 
-/// Rules, by the names of `docs/protocol.md`.
+/// Rules, by the names of `docs/internals/protocol.md`.
 const ALWAYS: [(&str, Check); 17] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
@@ -136,7 +136,8 @@ fn one_decision(model: &Protocol, state: &State) -> bool {
     })
 }
 
-/// A branch in doubt has its holds, from its Yes to the decision (R3), unless an administrator has removed them.
+/// A branch in doubt has its holds, from its Yes to the decision (R3), unless an administrator has removed
+/// them.
 fn promises_are_held(model: &Protocol, state: &State) -> bool {
     (0..MEMBERS as u8).all(|number| {
         let member = state.member(number);
@@ -176,7 +177,8 @@ fn acknowledged_commits_are_durable(model: &Protocol, state: &State) -> bool {
     })
 }
 
-/// At whichever node an initiator asks, the answer waits for every member at which the commit has not been visible.
+/// At whichever node an initiator asks, the answer waits for every member at which the commit has not been
+/// visible.
 fn answers_wait_for_members(model: &Protocol, state: &State) -> bool {
     commit_recipients(state).all(|(transaction, number)| {
         let member = state.member(number);
@@ -212,7 +214,8 @@ fn commit_recipients(state: &State) -> impl Iterator<Item = (u8, u8)> {
     })
 }
 
-/// If a participant's current generation is registered, its journal has every promise on which a recorded Commit is based (R11).
+/// If a participant's current generation is registered, its journal has every promise on which a recorded
+/// Commit is based (R11).
 fn registered_journals_are_complete(model: &Protocol, state: &State) -> bool {
     !model.scope.generations
         || (0..MEMBERS as u8).all(|number| {
@@ -230,8 +233,8 @@ fn registered_journals_are_complete(model: &Protocol, state: &State) -> bool {
         })
 }
 
-/// A query of the outcome gets the first applied decision. It gets Undecided only while a decision can still be recorded, and Expired only
-/// for a closed transaction without a record (R1, R2, R7).
+/// A query of the outcome gets the first applied decision. It gets Undecided only while a decision can still
+/// be recorded, and Expired only for a closed transaction without a record (R1, R2, R7).
 fn queries_match_decisions(model: &Protocol, state: &State) -> bool {
     model.names.transactions().all(|transaction| {
         let first = state.facts.decided.get(&transaction);
@@ -245,8 +248,8 @@ fn queries_match_decisions(model: &Protocol, state: &State) -> bool {
     })
 }
 
-/// When no step can make progress, no branch is in doubt, no holds are left, and every member knows every decision. Transactions end
-/// without an initiator and without a deadline.
+/// When no step can make progress, no branch is in doubt, no holds are left, and every member knows every
+/// decision. Transactions end without an initiator and without a deadline.
 fn everything_ends(model: &Protocol, state: &State) -> bool {
     // A refused participant needs an operator, and blocks the other members until their deadline.
     let quiet = state
@@ -283,8 +286,8 @@ fn is_resolved(model: &Protocol, state: &State) -> bool {
     members && acknowledged && effects && listed && !leader_is_busy(model, state)
 }
 
-/// Whether the leader still works on a transaction. A deposed leader does not count, nor does a closed transaction in its voting phase,
-/// which may last until the deadline.
+/// Whether the leader still works on a transaction. A deposed leader does not count, nor does a closed
+/// transaction in its voting phase, which may last until the deadline.
 fn leader_is_busy(model: &Protocol, state: &State) -> bool {
     let leader = state.nodes.iter().rfind(|node| node.leads);
     let mut running = leader.into_iter().flat_map(|node| node.running.iter());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The rules of `docs/protocol.md` that are checked at each step. R7 and R11 are checked on states.
+/// The rules of `docs/internals/protocol.md` that are checked at each step. R7 and R11 are checked on states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Rule {
     OneDecision,

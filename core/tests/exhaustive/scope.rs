@@ -26,7 +26,8 @@ pub(crate) struct Scope {
     pub(crate) late_votes: bool,
     /// Whether all transactions need the same resource, so that its holder blocks the others.
     pub(crate) contended: bool,
-    /// Whether participants sync records and apply decisions within the step that causes them, so that a crash loses no records.
+    /// Whether participants sync records and apply decisions within the step that causes them, so that a
+    /// crash loses no records.
     pub(crate) instant_sync: bool,
     /// The number of participant crashes. Each may lose any suffix of the records that are not synced.
     pub(crate) crashes: u8,
@@ -51,7 +52,8 @@ pub(crate) struct Scope {
     pub(crate) old_copies: u8,
     /// Whether the first member's commits are visible before they are durable, and it sends notices of that.
     pub(crate) notices: bool,
-    /// The number of promises that an administrator rolls back after the death of their leader, before the next one has their vote.
+    /// The number of promises that an administrator rolls back after the death of their leader, before the
+    /// next one has their vote.
     pub(crate) rollbacks: u8,
     /// Whether a copy of a running participant's data tries to register.
     pub(crate) live_copies: bool,

@@ -100,7 +100,8 @@ impl State {
         horizon.has_closed(model.names.id(transaction))
     }
 
-    /// Whether this request commits; `None` while it is undecided. A transaction that is closed without a decision never commits.
+    /// Whether this request commits; `None` while it is undecided. A transaction that is closed without a
+    /// decision never commits.
     pub(crate) fn commits(&self, model: &Protocol, transaction: u8, request: u8) -> Option<bool> {
         match self.facts.decided.get(&transaction) {
             Some(outcome) => Some(outcome.commits(request)),

@@ -1,4 +1,5 @@
-//! The history, computed from the events alone, so that the invariants do not depend on the state of the code under test.
+//! The history, computed from the events alone, so that the invariants do not depend on the state of the code
+//! under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The rules as invariants, one file each. They read all events in order, and check the world after every step.
+//! The rules as invariants, one file each. They read all events in order, and check the world after every
+//! step.
 
 mod alarm;
 mod atomicity;
@@ -16,7 +17,7 @@ use crate::world::{Event, World};
 pub(crate) use history::History;
 
 trait Invariant {
-    /// The name of the rule in `docs/protocol.md`.
+    /// The name of the rule in `docs/internals/protocol.md`.
     fn name(&self) -> &'static str;
 
     /// Checks one event. `history` already includes that event.

@@ -1,4 +1,5 @@
-//! R1: the first applied decision is final, as are its request hash and its members. Acknowledgements are never lost.
+//! R1: the first applied decision is final, as are its request hash and its members. Acknowledgements are
+//! never lost.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! R5: a missing record never justifies an answer. An inquiry gets Abort only if the table has a decision for the transaction.
+//! R5: a missing record never justifies an answer. An inquiry gets Abort only if the table has a decision for
+//! the transaction.
 
 use super::{History, Invariant};
 use crate::world::{Event, InquiryAnswer, Message};

@@ -1,5 +1,5 @@
-//! R3: a branch votes Yes only with a durable Prepared record, and keeps its holds while the transaction is undecided. Only the decision
-//! releases the promise.
+//! R3: a branch votes Yes only with a durable Prepared record, and keeps its holds while the transaction is
+//! undecided. Only the decision releases the promise.
 
 use unanimo_core::{BranchPhase, Record, Vote};
 

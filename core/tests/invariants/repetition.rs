@@ -96,7 +96,8 @@ impl Idempotence {
     }
 }
 
-/// Checks that a member acknowledges a Commit only once its Committed record is durable. Read-only branches write no record and are exempt.
+/// Checks that a member acknowledges a Commit only once its Committed record is durable. Read-only branches
+/// write no record and are exempt.
 fn check_acknowledgement(history: &History, at: &ParticipantId, envelope: &Envelope) -> Result<(), String> {
     let id = envelope.transaction;
     let Some(record) = history.decided.get(&id) else {

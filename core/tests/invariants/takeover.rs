@@ -1,5 +1,5 @@
-//! R6: the crash of a leader aborts no transaction that was fully prepared. Every abort has another cause: a No, a deadline, or a
-//! request of the initiator.
+//! R6: the crash of a leader aborts no transaction that was fully prepared. Every abort has another cause: a
+//! No, a deadline, or a request of the initiator.
 
 use std::collections::BTreeSet;
 

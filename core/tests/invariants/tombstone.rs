@@ -47,8 +47,8 @@ impl Invariant for Tombstone {
     }
 }
 
-/// The branch, if any, that this event aborts: it receives an Abort, or its resource manager answers No. The branch's own state is not
-/// consulted.
+/// The branch, if any, that this event aborts: it receives an Abort, or its resource manager answers No. The
+/// branch's own state is not consulted.
 fn aborted_branch(event: &Event) -> Option<(&ParticipantId, TransactionId)> {
     match event {
         Event::Delivered(envelope) => match (&envelope.to, &envelope.message) {

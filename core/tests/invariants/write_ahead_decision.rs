@@ -1,4 +1,5 @@
-//! R2: no message or reply contains an outcome before the table has it, and all messages agree on the outcome.
+//! R2: no message or reply contains an outcome before the table has it, and all messages agree on the
+//! outcome.
 
 use unanimo_core::{RequestHash, TransactionId};
 
@@ -24,7 +25,8 @@ impl Invariant for WriteAheadDecision {
     }
 }
 
-/// The outcome that this event reports, if any: the transaction, the request hash, and whether the outcome is Commit.
+/// The outcome that this event reports, if any: the transaction, the request hash, and whether the outcome is
+/// Commit.
 fn reported_outcome(event: &Event) -> Option<(TransactionId, RequestHash, bool)> {
     match event {
         Event::Sent(envelope) => {

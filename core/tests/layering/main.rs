@@ -1,5 +1,5 @@
-//! Layering of the workspace: dependencies between crates point one way, `core` stays pure, and only one folder uses openraft. The test
-//! reads the manifests and the sources; a new crate needs an entry here.
+//! Layering of the workspace: dependencies between crates point one way, `core` stays pure, and only one
+//! folder uses openraft. The test reads the manifests and the sources; a new crate needs an entry here.
 
 #![allow(clippy::unwrap_used)]
 
@@ -19,7 +19,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
         "unanimo-proto",
         &["unanimo-core", "unanimo-dial", "unanimo-trace"],
     ),
-    // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a journal.
+    // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a
+    // journal.
     (
         "unanimo-sql",
         &["unanimo-harness", "unanimo-core", "unanimo-dial", "unanimo-sql"],
@@ -372,7 +373,8 @@ fn read_crate(root: &Path, folder: &str) -> Crate {
     }
 }
 
-/// The path prefixes of targets with `test = false`. In a crate without a library, all of `src/` belongs to the program.
+/// The path prefixes of targets with `test = false`. In a crate without a library, all of `src/` belongs to
+/// the program.
 fn untested(manifest: &toml::Table, folder: &str, has_library: bool) -> Vec<String> {
     let disables_tests =
         |target: &toml::Value| target.get("test").and_then(toml::Value::as_bool) == Some(false);

@@ -1,4 +1,5 @@
-//! The healing phase: the faults stop, all nodes run, and unfinished work is retried. Then all transactions must end.
+//! The healing phase: the faults stop, all nodes run, and unfinished work is retried. Then all transactions
+//! must end.
 
 use unanimo_core::{BranchPhase, TransactionPhase};
 
@@ -111,7 +112,8 @@ impl Run<'_> {
         None
     }
 
-    /// Every initiator retries, after which its transaction must be decided. The invariants check the answers.
+    /// Every initiator retries, after which its transaction must be decided. The invariants check the
+    /// answers.
     fn answer_all(&mut self) -> Result<(), String> {
         for (index, requests) in self.schedule.transactions.iter().enumerate() {
             for branches in requests {

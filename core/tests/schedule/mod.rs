@@ -1,5 +1,6 @@
-//! Random schedules: a world, requests, and a list of choices. A choice is a few numbers, which proptest can shrink. The numbers select an
-//! [`Action`] for the current state of the world; an impossible action is skipped.
+//! Random schedules: a world, requests, and a list of choices. A choice is a few numbers, which proptest can
+//! shrink. The numbers select an [`Action`] for the current state of the world; an impossible action is
+//! skipped.
 
 mod coverage;
 mod healing;
@@ -280,8 +281,8 @@ impl Run<'_> {
         })
     }
 
-    /// A transaction to run interactively or to abort, with the members of its first request. Another choice may submit the same
-    /// transaction, as a faulty client would.
+    /// A transaction to run interactively or to abort, with the members of its first request. Another choice
+    /// may submit the same transaction, as a faulty client would.
     fn interactive(&self, which: u8) -> (u64, Vec<usize>) {
         let transaction = self.transaction(which);
         let members = self.schedule.transactions[transaction as usize - 1][0].iter();
@@ -291,7 +292,8 @@ impl Run<'_> {
         )
     }
 
-    /// Fires the in-doubt timer of a branch. None if the participant is not serving, or does not know the branch.
+    /// Fires the in-doubt timer of a branch. None if the participant is not serving, or does not know the
+    /// branch.
     fn ask(&self, which: u8, transaction: u8, node: u8) -> Option<Action> {
         let number = self.participant(which);
         let at = self.world.participant(&participant(number));
@@ -313,7 +315,8 @@ impl Run<'_> {
             .collect()
     }
 
-    /// The steps that may be lost: either the proposals of crashed leaders (half of the values of `which`) or the messages in flight.
+    /// The steps that may be lost: either the proposals of crashed leaders (half of the values of `which`) or
+    /// the messages in flight.
     fn losable(&self, which: u16) -> Vec<String> {
         let (messages, proposals) = (self.messages(), self.world.orphaned_proposals());
         if messages.is_empty() || (which >= u16::MAX / 2 && !proposals.is_empty()) {

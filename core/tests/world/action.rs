@@ -1,11 +1,12 @@
-//! Actions of scripts and random schedules. Each prints as the command that replays it, so that the actions of a failing run are a
-//! script.
+//! Actions of scripts and random schedules. Each prints as the command that replays it, so that the actions
+//! of a failing run are a script.
 
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// `submit c1 t1 p1=yes p2=no`: an initiator submits a request. With `submit-blind`, the leader does not read the table first.
+    /// `submit c1 t1 p1=yes p2=no`: an initiator submits a request. With `submit-blind`, the leader does not
+    /// read the table first.
     Submit {
         node: usize,
         transaction: u64,
@@ -33,8 +34,8 @@ pub(crate) enum Action {
         transaction: u64,
         participants: Vec<usize>,
     },
-    /// `abort c1 t1 p1 p2`: the initiator requests an abort. The members matter only if the node neither runs the transaction nor knows its
-    /// decision.
+    /// `abort c1 t1 p1 p2`: the initiator requests an abort. The members matter only if the node neither runs
+    /// the transaction nor knows its decision.
     RequestAbort {
         node: usize,
         transaction: u64,
@@ -82,7 +83,8 @@ pub(crate) enum Action {
     SetCoordinatorClock { node: usize, at_ms: u64 },
     /// `tick c1 250`: that many milliseconds pass for a leader, and it advances the cluster time.
     TickCoordinator { node: usize, elapsed_ms: u64 },
-    /// `tick p1 250 c1`: that many milliseconds pass for a participant, and the branches that are due inquire at that node.
+    /// `tick p1 250 c1`: that many milliseconds pass for a participant, and the branches that are due inquire
+    /// at that node.
     TickParticipant {
         participant: usize,
         elapsed_ms: u64,
@@ -96,7 +98,8 @@ pub(crate) enum Action {
         node: usize,
         address: String,
     },
-    /// `fall-back p1 2`: replaces the disk of a stopped participant with an old copy that has that many records.
+    /// `fall-back p1 2`: replaces the disk of a stopped participant with an old copy that has that many
+    /// records.
     RestoreOldCopy { participant: usize, records: usize },
     /// `forge c1 p1 commit t1`: a message that violates the protocol.
     Forge {

@@ -28,8 +28,8 @@ const VOTING_TIMEOUT: Duration = Duration::from_millis(1000);
 pub(crate) struct RunningTransaction {
     pub(crate) transaction: Transaction,
     operations: BTreeMap<ParticipantId, Operation>,
-    /// Other requests under the same id. They wait for the decision: until then either request may commit, so the leader cannot report a
-    /// mismatch (R12).
+    /// Other requests under the same id. They wait for the decision: until then either request may commit, so
+    /// the leader cannot report a mismatch (R12).
     conflicting_requests: Vec<RequestHash>,
 }
 
@@ -67,7 +67,8 @@ impl Coordinator {
     }
 }
 
-/// Exposes a node's state to the `coordinator` rules. The node never refuses an id for a timestamp too far in the future.
+/// Exposes a node's state to the `coordinator` rules. The node never refuses an id for a timestamp too far in
+/// the future.
 pub(super) struct Rules<'a> {
     table: &'a DecisionTable,
     running: &'a BTreeMap<TransactionId, RunningTransaction>,
@@ -106,7 +107,8 @@ impl Node for Rules<'_> {
 }
 
 impl World {
-    /// An initiator submits a request. A `blind` leader does not read the table first, which models a deposed leader with a stale replica.
+    /// An initiator submits a request. A `blind` leader does not read the table first, which models a deposed
+    /// leader with a stale replica.
     pub(crate) fn submit(&mut self, node: usize, id: TransactionId, request: &Request, blind: bool) {
         let asked = CommitRequest::one_shot(id, request);
         self.join_or_start(node, &asked, request.branches().clone(), blind);
@@ -137,8 +139,8 @@ impl World {
         match coordinator::commit(&rules, request, Freshness::Applied) {
             Ok(CommitStep::Answer(decision)) => return self.answer(node_run, id, hash, Ok(decision)),
             Err(refusal) => return self.answer(node_run, id, hash, Err(refusal)),
-            // The rules request a read barrier if a member is unregistered. The world skips the barrier, because scripts register members
-            // only where generations matter.
+            // The rules request a read barrier if a member is unregistered. The world skips the barrier,
+            // because scripts register members only where generations matter.
             Ok(CommitStep::JoinOrStart | CommitStep::ReadBarrier) => {}
         }
         if let Some(running) = self.coordinator_mut(node).running.get_mut(&id) {
@@ -183,8 +185,8 @@ impl World {
         });
     }
 
-    /// A copy of the table with all these members registered. The rules refuse transactions of unknown participants, and scripts register
-    /// members only where generations matter.
+    /// A copy of the table with all these members registered. The rules refuse transactions of unknown
+    /// participants, and scripts register members only where generations matter.
     pub(super) fn table_with(&self, members: &Members) -> DecisionTable {
         let mut table = self.raft.table().clone();
         for participant in members {
@@ -219,7 +221,8 @@ impl World {
         }
     }
 
-    /// The initiator queries the outcome. A read barrier always succeeds and changes no data, because all nodes read one table.
+    /// The initiator queries the outcome. A read barrier always succeeds and changes no data, because all
+    /// nodes read one table.
     pub(crate) fn query_outcome(&mut self, node: usize, id: TransactionId) {
         let (at, name) = (self.coordinator(node).node_run, transaction_name(id));
         let mut freshness = Freshness::Applied;
@@ -287,7 +290,8 @@ impl World {
 
     /// Delivers a recorded decision, unless the node is running the transaction.
     fn resume(&mut self, node: usize, id: TransactionId, record: DecisionRecord) {
-        // This node may have run and ended a different request under the same id. That must not block delivery of the recorded decision.
+        // This node may have run and ended a different request under the same id. That must not block
+        // delivery of the recorded decision.
         let running = self.coordinator(node).running.get(&id);
         let busy = running.is_some_and(|running| !running.has_ended());
         if record.is_ended() || busy {
@@ -390,7 +394,8 @@ impl World {
             return;
         }
         match (command, applied) {
-            // A proposal lacks a request hash only if an initiator aborts a transaction that the node did not run.
+            // A proposal lacks a request hash only if an initiator aborts a transaction that the node did not
+            // run.
             (Command::Decide(proposal), CommandResult::Decided(record))
                 if proposal.request_hash == RequestHash::NONE =>
             {

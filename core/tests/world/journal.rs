@@ -1,4 +1,5 @@
-//! A participant's journal: records are durable after a sync, and a crash keeps any prefix of the unsynced records.
+//! A participant's journal: records are durable after a sync, and a crash keeps any prefix of the unsynced
+//! records.
 
 use unanimo_core::{Position, Record};
 

@@ -39,7 +39,8 @@ impl World {
         }
     }
 
-    /// The table has applied the binding that this node proposed for a transaction, or has kept an earlier one.
+    /// The table has applied the binding that this node proposed for a transaction, or has kept an earlier
+    /// one.
     pub(crate) fn handle_binding(&mut self, node: usize, proposed_for: TransactionId, binding: &Binding) {
         let waiting = &mut self.coordinator_mut(node).awaiting_binding;
         let index = waiting.iter().position(|asked| asked.transaction == proposed_for);

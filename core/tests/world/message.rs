@@ -31,8 +31,8 @@ pub(crate) enum InquiryAnswer {
     Undecided,
 }
 
-/// A message. `request_hash` identifies its request, for the checks of the rules. In the real protocol, Aborts and votes do not carry this
-/// hash.
+/// A message. `request_hash` identifies its request, for the checks of the rules. In the real protocol,
+/// Aborts and votes do not carry this hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     Prepare {

@@ -1,9 +1,10 @@
 //! A deterministic world around the real state machines of `unanimo-core`.
 //!
-//! Any coordinator node may act as leader at any time, even two at the same time. One decision table models Raft: a proposal is applied
-//! later, or lost with its leader. A crash of a participant may lose the end of its journal, and the holds of its resource manager. The
-//! network is a multiset of messages, which may be delivered in any order, duplicated, lost or delayed. The world advances only through an
-//! [`Action`]. [`World::pending`] lists the steps that [`Action::Do`] can select.
+//! Any coordinator node may act as leader at any time, even two at the same time. One decision table models
+//! Raft: a proposal is applied later, or lost with its leader. A crash of a participant may lose the end of
+//! its journal, and the holds of its resource manager. The network is a multiset of messages, which may be
+//! delivered in any order, duplicated, lost or delayed. The world advances only through an [`Action`].
+//! [`World::pending`] lists the steps that [`Action::Do`] can select.
 //!
 //! [`World::events`] has all events, for transcripts and invariants.
 
@@ -91,7 +92,8 @@ impl World {
         &self.participants
     }
 
-    /// Performs one action. An impossible action returns the reason, and changes no node, message or proposal.
+    /// Performs one action. An impossible action returns the reason, and changes no node, message or
+    /// proposal.
     pub(crate) fn perform(&mut self, action: &Action) -> Result<(), String> {
         self.check(action)?;
         self.record_event(Event::Performed(action.to_string()));

@@ -36,7 +36,8 @@ pub(crate) fn request(branches: &[(usize, String)]) -> Request {
     Request::new(branches.iter().map(branch), Default::default()).unwrap()
 }
 
-/// One incarnation of a coordinator node. A restart loses the node's state, and replies to an earlier incarnation are dropped.
+/// One incarnation of a coordinator node. A restart loses the node's state, and replies to an earlier
+/// incarnation are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeRun {
     pub(crate) node: usize,
@@ -67,7 +68,8 @@ impl Names {
         }
     }
 
-    /// The name of a request: its transaction's name plus one `'` for each earlier request under that id, or plus `?` if it is unknown.
+    /// The name of a request: its transaction's name plus one `'` for each earlier request under that id, or
+    /// plus `?` if it is unknown.
     pub(crate) fn request(&self, id: TransactionId, hash: RequestHash) -> String {
         let known = self.requests.get(&id);
         let before = known.and_then(|known| known.iter().position(|other| *other == hash));

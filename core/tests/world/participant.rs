@@ -252,7 +252,8 @@ impl World {
         });
     }
 
-    /// Recovery: rebuilds branches from records, restores holds before serving, and records the next generation before sending any message.
+    /// Recovery: rebuilds branches from records, restores holds before serving, and records the next
+    /// generation before sending any message.
     pub(crate) fn restart_participant(&mut self, at: &ParticipantId) {
         let records = self.participant(at).journal.durable().to_vec();
         let mut state = JournalState::default();
@@ -265,7 +266,8 @@ impl World {
         let participant = self.participant_mut(at);
         participant.start = Witness {
             generation,
-            // The end of the journal before the first start that the cluster has not confirmed, which may be this start.
+            // The end of the journal before the first start that the cluster has not confirmed, which may be
+            // this start.
             position: state.registered_position(participant.journal.end()),
         };
         participant.state = ParticipantState::Recovering;

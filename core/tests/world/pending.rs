@@ -1,5 +1,5 @@
-//! Possible next steps: delivery of messages, work of resource managers, syncs, proposals. A script selects a step by a substring of its
-//! description.
+//! Possible next steps: delivery of messages, work of resource managers, syncs, proposals. A script selects a
+//! step by a substring of its description.
 
 use unanimo_core::ParticipantId;
 
@@ -8,8 +8,8 @@ use super::event::{Event, command_line};
 use super::message::{Address, Envelope};
 use super::participant::ParticipantState;
 
-/// A pending step. `run` prefers the variants in this order: messages first, proposals last. Messages, proposals and the work of one
-/// participant are each ordered oldest first.
+/// A pending step. `run` prefers the variants in this order: messages first, proposals last. Messages,
+/// proposals and the work of one participant are each ordered oldest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     Message(usize),

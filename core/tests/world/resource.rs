@@ -1,4 +1,5 @@
-//! A resource manager for the protocol: it takes holds, commits durably and idempotently, and loses its holds in a crash.
+//! A resource manager for the protocol: it takes holds, commits durably and idempotently, and loses its holds
+//! in a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -79,9 +80,9 @@ impl fmt::Display for WorkResult {
 
 /// One resource manager.
 ///
-/// An operation's text dictates the answer: `yes`, `read` (read-only) or `no`. `no|yes` is refused the first time and promised the second,
-/// as if the resource manager's state had changed. `unfit` and `idle` take holds like `yes`, but the vote is then No for `unfit` and
-/// ReadOnly for `idle`.
+/// An operation's text dictates the answer: `yes`, `read` (read-only) or `no`. `no|yes` is refused the first
+/// time and promised the second, as if the resource manager's state had changed. `unfit` and `idle` take
+/// holds like `yes`, but the vote is then No for `unfit` and ReadOnly for `idle`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Resource {
     holds: BTreeSet<TransactionId>,
@@ -147,7 +148,8 @@ impl Resource {
         (work, finished)
     }
 
-    /// The answer to an operation of a transaction without earlier holds. Any answer but Yes releases the holds.
+    /// The answer to an operation of a transaction without earlier holds. Any answer but Yes releases the
+    /// holds.
     fn begin(&mut self, transaction: TransactionId, operation: &Operation) -> Resolution {
         let resolution = self.resolve(transaction, operation);
         if !matches!(resolution, Resolution::Yes { .. }) {

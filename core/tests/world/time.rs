@@ -1,4 +1,5 @@
-//! Steps that depend on elapsed time: cluster time (R8), the watermark at a participant (R7), and inquiries of branches in doubt (R5).
+//! Steps that depend on elapsed time: cluster time (R8), the watermark at a participant (R7), and inquiries
+//! of branches in doubt (R5).
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(super) const INQUIRY_AFTER: Duration = Duration::from_millis(500);
 
 impl World {
-    /// Advances a leader's monotonic clock. The leader reads the wall clocks of the nodes that are up, and advances the cluster time.
+    /// Advances a leader's monotonic clock. The leader reads the wall clocks of the nodes that are up, and
+    /// advances the cluster time.
     pub(crate) fn tick_coordinator(&mut self, node: usize, elapsed: Duration) {
         let others = self
             .coordinators
@@ -61,8 +63,8 @@ impl World {
         self.remark(format!("{at} receives the watermark: {raise:?}"));
     }
 
-    /// Applies the watermark to a coordinator's message. Returns whether the message reaches its branch. In scripts, participants never
-    /// forget a branch, so they have no durable watermark.
+    /// Applies the watermark to a coordinator's message. Returns whether the message reaches its branch. In
+    /// scripts, participants never forget a branch, so they have no durable watermark.
     pub(super) fn admit(
         &mut self,
         at: &ParticipantId,

@@ -1,5 +1,5 @@
 # The Secrets of the three nodes and an operator, made and renewed by cert-manager, instead of `unanimo cert init`.
-# Other processes get their Secrets in the same way: docs/security.md has the URI for each role.
+# Other processes get their Secrets in the same way: docs/operations/security.md has the URI for each role.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:

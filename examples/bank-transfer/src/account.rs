@@ -53,7 +53,8 @@ impl FromStr for BankName {
     }
 }
 
-/// Names an account, such as `north-000123`: the bank, and the account number at that bank. The account need not be open.
+/// Names an account, such as `north-000123`: the bank, and the account number at that bank. The account need
+/// not be open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccountId {
     bank: BankName,

@@ -12,7 +12,8 @@ pub struct Cents(u64);
 impl Cents {
     /// Zero.
     pub const ZERO: Self = Self(0);
-    /// The largest amount and the largest balance. It fits into a signed 64-bit integer, for languages without unsigned ones.
+    /// The largest amount and the largest balance. It fits into a signed 64-bit integer, for languages
+    /// without unsigned ones.
     pub const MAX: Self = Self(i64::MAX as u64);
 
     /// The amount of this many cents, or None above [`Cents::MAX`].
@@ -74,7 +75,8 @@ pub enum AmountError {
     NotAnAmount,
 }
 
-/// Parses a positive amount in the notations that people and spreadsheets commonly use: `1234.5`, `1,234.50`, `1.234,50`, `1 234,50`.
+/// Parses a positive amount in the notations that people and spreadsheets commonly use: `1234.5`, `1,234.50`,
+/// `1.234,50`, `1 234,50`.
 impl FromStr for Cents {
     type Err = AmountError;
 
@@ -120,7 +122,8 @@ fn number(text: &str) -> Result<Digits, AmountError> {
     }
 }
 
-/// Parses a number with a decimal point or comma. A thousands separator, if present, must be a different character.
+/// Parses a number with a decimal point or comma. A thousands separator, if present, must be a different
+/// character.
 fn decimal(text: &str) -> Option<Digits> {
     let at = text.rfind(['.', ','])?;
     let (before, fraction) = (&text[..at], &text[at + 1..]);
@@ -128,7 +131,8 @@ fn decimal(text: &str) -> Option<Digits> {
     (is_digits(fraction) && !is_grouped_by_it).then_some((whole(before)?, fraction.to_owned()))
 }
 
-/// Parses an integer with optional thousands separators. Indian grouping has groups of two digits before the last three.
+/// Parses an integer with optional thousands separators. Indian grouping has groups of two digits before the
+/// last three.
 fn whole(text: &str) -> Option<String> {
     const MARKS: [char; 8] = ['.', ',', ' ', '\u{a0}', '\u{2009}', '\u{202f}', '\'', '\u{2019}'];
     let Some(mark) = text.chars().find(|character| MARKS.contains(character)) else {
@@ -147,8 +151,8 @@ fn whole(text: &str) -> Option<String> {
     are_groups.then(|| groups.concat())
 }
 
-/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Refuses a number with fewer digits than the
-/// cents need, because it may be rounded.
+/// Parses exponent notation such as `1.2345E+02`, which spreadsheets show in narrow columns. Refuses a number
+/// with fewer digits than the cents need, because it may be rounded.
 fn scientific(mantissa: &str, exponent: &str) -> Result<Digits, AmountError> {
     let (first, others) = mantissa.split_once(['.', ',']).unwrap_or((mantissa, ""));
     if first.len() != 1 || !is_digits(first) || !(others.is_empty() || is_digits(others)) {

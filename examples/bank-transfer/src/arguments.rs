@@ -21,15 +21,18 @@ use crate::{AccountError, BankName};
 const MAX_SECONDS: usize = 3600;
 /// Allowed intervals between kills. Restarting a killed process takes a second, hence the minimum.
 const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-/// Maximum processes per bank, because all processes of a run share one [`PortBlock`](unanimo_harness::PortBlock).
+/// Maximum processes per bank, because all processes of a run share one
+/// [`PortBlock`](unanimo_harness::PortBlock).
 const MAX_PROCESSES: i64 = 8;
-/// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the minimum.
+/// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the
+/// minimum.
 const AUDIT_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_secs(3600);
 
 /// Transfers between two banks, each applied at both or at neither, while processes are killed.
 ///
-/// Starts three coordinators and two banks, runs transfers, kills the leader and a bank under load, and audits the result. Exit codes: 0 if
-/// the audit passes, 1 if it fails or did not run, 2 on bad input, 130 if interrupted.
+/// Starts three coordinators and two banks, runs transfers, kills the leader and a bank under load, and
+/// audits the result. Exit codes: 0 if the audit passes, 1 if it fails or did not run, 2 on bad input, 130 if
+/// interrupted.
 #[derive(Debug, Parser)]
 #[command(name = "bank-transfer", version, args_conflicts_with_subcommands = true)]
 pub(crate) struct Arguments {
@@ -62,8 +65,8 @@ impl Arguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct RunArguments {
-    /// Transfers to run: a CSV file with the columns from, to, amount and key, as spreadsheets save it. Without it, a sample
-    /// of 12,000 is run.
+    /// Transfers to run: a CSV file with the columns from, to, amount and key, as spreadsheets save it.
+    /// Without it, a sample of 12,000 is run.
     #[arg(long, value_name = "FILE", conflicts_with = "transfers")]
     pub(crate) input: Option<PathBuf>,
     /// Generate this many transfers instead of reading them.
@@ -87,31 +90,33 @@ pub(crate) struct RunArguments {
     /// Take the answer to a transfer once it is decided, instead of once the banks have applied it.
     #[arg(long, conflicts_with = "tls_change")]
     pub(crate) early_answer: bool,
-    /// Where bank-north keeps its accounts. With postgres, mariadb and mysql the program starts a private server.
+    /// Where bank-north keeps its accounts. With postgres, mariadb and mysql the program starts a private
+    /// server.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_north: Storage,
     /// Where bank-south keeps its accounts.
     #[arg(long, value_name = "STORAGE", default_value = "embedded")]
     pub(crate) bank_south: Storage,
-    /// Run this many identical processes for each bank that uses a database. They share a journal in that database.
+    /// Run this many identical processes for each bank that uses a database. They share a journal in that
+    /// database.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=MAX_PROCESSES))]
     pub(crate) bank_processes: Option<u16>,
-    /// Kill no process. Without this and the next three options, the leader is killed after 25% of the transfers, a bank after
-    /// 60%, and a database server, if there is one, after 80%.
+    /// Kill no process. Without this and the next three options, the leader is killed after 25% of the
+    /// transfers, a bank after 60%, and a database server, if there is one, after 80%.
     #[arg(long, conflicts_with_all = ["kill_leader_every", "kill_bank_every", "kill_database_every"])]
     pub(crate) no_faults: bool,
     /// Kill the leader at this interval, such as 5s, whenever all three coordinators have caught up.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_leader_every: Option<Duration>,
-    /// Kill the banks in turn at this interval, whenever both are up. Without --kill-database-every, their database
-    /// servers are killed in turn with them.
+    /// Kill the banks in turn at this interval, whenever both are up. Without --kill-database-every, their
+    /// database servers are killed in turn with them.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_bank_every: Option<Duration>,
     /// Kill the database servers in turn at this interval, whenever both banks are up.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(KILL_INTERVAL_RANGE))]
     pub(crate) kill_database_every: Option<Duration>,
-    /// Pause the processes of banks for this long, such as 20s, instead of killing them. Their connections stay open. The
-    /// report counts each pause as a kill.
+    /// Pause the processes of banks for this long, such as 20s, instead of killing them. Their connections
+    /// stay open. The report counts each pause as a kill.
     #[arg(
         long,
         value_name = "TIME",
@@ -123,8 +128,8 @@ pub(crate) struct RunArguments {
     /// Audit the sum of all accounts at this interval, such as 200ms, each time in a transaction.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = duration(AUDIT_INTERVAL_RANGE))]
     pub(crate) audit_every: Option<Duration>,
-    /// Watch the processes with a private Prometheus server and these alert rules, such as deploy/monitoring/alerts.yml. The run fails if
-    /// an alert fires.
+    /// Watch the processes with a private Prometheus server and these alert rules, such as
+    /// deploy/monitoring/alerts.yml. The run fails if an alert fires.
     #[arg(
         long,
         value_name = "FILE",
@@ -132,15 +137,16 @@ pub(crate) struct RunArguments {
         conflicts_with_all = ["other_coordinator", "other_bank"]
     )]
     pub(crate) alerts: Option<PathBuf>,
-    /// Another version of this program, which each coordinator runs on alternate starts, to test a rolling upgrade and downgrade under
-    /// load.
+    /// Another version of this program, which each coordinator runs on alternate starts, to test a rolling
+    /// upgrade and downgrade under load.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_coordinator: Option<PathBuf>,
     /// Another version of this program, which each bank runs on alternate starts.
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) other_bank: Option<PathBuf>,
-    /// Change the TLS setup of all connections, and kill no process. The value from-plain-text enables TLS in a rolling restart; the value
-    /// authority replaces all certificates with those of a new authority. Transfers are generated until the change is complete.
+    /// Change the TLS setup of all connections, and kill no process. The value from-plain-text enables TLS in
+    /// a rolling restart; the value authority replaces all certificates with those of a new authority.
+    /// Transfers are generated until the change is complete.
     #[arg(
         long,
         value_name = "CHANGE",
@@ -151,8 +157,8 @@ pub(crate) struct RunArguments {
     /// Print one JSON object instead of the table.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Keep the data and logs of all processes in this folder, which must be new or empty. By default they are in a temporary
-    /// folder, which is removed after a successful run.
+    /// Keep the data and logs of all processes in this folder, which must be new or empty. By default they
+    /// are in a temporary folder, which is removed after a successful run.
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 }

@@ -23,8 +23,8 @@ use crate::{Options, RunError, RunbookOptions, follow_runbook};
 
 /// Timeout of one transfer, long enough for many elections.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum duration of the load during a TLS change. The load normally ends earlier, when the change is complete; each step of the change
-/// has its own timeout.
+/// Maximum duration of the load during a TLS change. The load normally ends earlier, when the change is
+/// complete; each step of the change has its own timeout.
 const MAX_TLS_CHANGE_LOAD: Duration = Duration::from_secs(3600);
 /// The exit code on bad input, the same as clap's for bad arguments.
 const BAD_INPUT: u8 = 2;
@@ -83,7 +83,8 @@ async fn run_subcommand(command: Command) -> Result<ExitCode, AnyError> {
         }
         Command::Bank(bank) => {
             exit_with_parent()?;
-            // The exporter starts first, because the participant registers its metrics with the recorder that is installed when it starts.
+            // The exporter starts first, because the participant registers its metrics with the recorder that
+            // is installed when it starts.
             let mut exporter = match bank.metrics {
                 Some(address) => Some(export_metrics(address).await.map_err(|error| {
                     format!("cannot serve metrics on {address} (--metrics): {}", error.source)

@@ -179,7 +179,8 @@ impl Database {
         )
     }
 
-    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for (otherwise; a lower bound).
+    /// The number of transactions that the database still has prepared (PostgreSQL) or holds reservations for
+    /// (otherwise; a lower bound).
     pub async fn prepared(&self) -> Result<u64, DatabaseError> {
         let count = async |from: &str| {
             let rows = self.query(&format!("select count(*) from {from}")).await?;
@@ -195,7 +196,8 @@ impl Database {
             }
             Product::MariaDb | Product::MySql => "unanimo_branches where commits = 0",
         };
-        // The bank's own tables reveal a reservation that the library has dropped without `confirm` or `cancel`.
+        // The bank's own tables reveal a reservation that the library has dropped without `confirm` or
+        // `cancel`.
         let reserved = count("transfers").await? + count("gate where audit is not null").await?;
         let held = count("accounts where held_cents <> 0").await?;
         Ok(count(promises).await?.max(reserved).max(held.min(1)))
@@ -248,7 +250,8 @@ impl Database {
             .map_err(|source| DatabaseError::Server { bank, source })
     }
 
-    /// Runs statements, and returns the rows. Reconnects each time, because the server may have been killed since the last query.
+    /// Runs statements, and returns the rows. Reconnects each time, because the server may have been killed
+    /// since the last query.
     async fn query(&self, sql: &str) -> Result<Vec<Row>, DatabaseError> {
         let rows = match self.product {
             Product::Postgres => query_postgres(&self.url, sql).await.map_err(BoxError::from),
@@ -295,7 +298,8 @@ impl Database {
     }
 }
 
-/// Starts a server in the folder `parent/name`. Dropping the server leaves that folder in place, so that a failed run can keep it.
+/// Starts a server in the folder `parent/name`. Dropping the server leaves that folder in place, so that a
+/// failed run can keep it.
 fn start(product: Product, parent: &Path, name: &str) -> Result<(Server, String, PathBuf), BoxError> {
     let folder = parent.join(name);
     match product {
@@ -326,7 +330,8 @@ fn start(product: Product, parent: &Path, name: &str) -> Result<(Server, String,
 
 async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, tokio_postgres::Error> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the
+    // client is dropped.
     tokio::spawn(connection);
     let messages = client.simple_query(sql).await?.into_iter();
     let rows = messages.filter_map(|message| match message {

@@ -1,20 +1,22 @@
 //! Transfers between two banks, each applied at both or at neither, while processes are killed.
 //!
-//! One command starts three coordinators and two banks as separate processes, runs transfers from a CSV file, kills the leader
-//! and a bank under load, and audits the result: see the README beside this crate.
+//! One command starts three coordinators and two banks as separate processes, runs transfers from a CSV file,
+//! kills the leader and a bank under load, and audits the result: see the README beside this crate.
 //!
 //! # What to copy
 //!
-//! [`Bank`] is the part that a service team writes: a [`ResourceManager`](unanimo_participant::ResourceManager) over its own
-//! accounts, with holds for transfers and locks for audits. [`bank_process`] serves it together with the participant library.
-//! [`load`] is the application's part: it submits a transaction and gets a definite outcome.
+//! [`Bank`] is the part that a service team writes: a
+//! [`ResourceManager`](unanimo_participant::ResourceManager) over its own accounts, with holds for transfers
+//! and locks for audits. [`bank_process`] serves it together with the participant library. [`load`] is the
+//! application's part: it submits a transaction and gets a definite outcome.
 //!
 //! # The steps of a run
 //!
-//! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`] runs the processes,
-//! [`faults`] kills them on a [`schedule`] or [`tls_change`] changes their TLS setup, [`observer`] polls their status, [`load`] submits
-//! transfers, [`alerts`] checks that no alert fires, [`auditor`] audits during the run and [`audit`](mod@audit) after it, and [`report`]
-//! prints the result. [`follow_runbook`] runs the same load and audit while it follows the operators' manual.
+//! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`]
+//! runs the processes, [`faults`] kills them on a [`schedule`] or [`tls_change`] changes their TLS setup,
+//! [`observer`] polls their status, [`load`] submits transfers, [`alerts`] checks that no alert fires,
+//! [`auditor`] audits during the run and [`audit`](mod@audit) after it, and [`report`] prints the result.
+//! [`follow_runbook`] runs the same load and audit while it follows the operators' manual.
 
 pub mod database;
 pub mod operation;

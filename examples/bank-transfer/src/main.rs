@@ -2,7 +2,8 @@
 
 use std::process::ExitCode;
 
-// The code is in the library: async functions are compiled in each crate that awaits them, so awaiting them here would compile them twice.
+// The code is in the library: async functions are compiled in each crate that awaits them, so awaiting them
+// here would compile them twice.
 fn main() -> ExitCode {
     bank_transfer::command()
 }

@@ -7,7 +7,8 @@ use unanimo_core::{Operation as BranchOperation, ParticipantId};
 
 use crate::{AccountId, BankName, Cents, wire};
 
-/// One bank's part of a transfer. The same encoding serves as the branch's operation, its redo, and the ledger entry.
+/// One bank's part of a transfer. The same encoding serves as the branch's operation, its redo, and the
+/// ledger entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Debits an account here; the other bank has the credit.

@@ -49,7 +49,8 @@ pub struct Report {
     pub left_prepared: u64,
     /// Committed audits that ran during the transfers.
     pub audits: u64,
-    /// Committed audits with a wrong or incomplete sum, and aborted audits with a recorded sum. Included in the violations.
+    /// Committed audits with a wrong or incomplete sum, and aborted audits with a recorded sum. Included in
+    /// the violations.
     pub audits_wrong: u64,
     /// Aborted and refused audits: transfers were in flight, or a bank was unavailable.
     pub audits_refused: u64,
@@ -73,7 +74,8 @@ pub struct Report {
     pub election_timeout_ms: ElectionTimeout,
     /// Time from submission to the definite outcome.
     pub latency_ms: Quantiles,
-    /// Time in doubt of the branches that were prepared when a leader was killed. Without a leader kill, the count is 0.
+    /// Time in doubt of the branches that were prepared when a leader was killed. Without a leader kill, the
+    /// count is 0.
     pub in_doubt_ms: InDoubtSummary,
     /// Time in doubt of all branches.
     pub in_doubt_all_ms: InDoubtSummary,
@@ -170,7 +172,8 @@ impl Report {
         }
     }
 
-    /// Whether every transfer was submitted and decided, no audit's outcome is unknown, and there are no violations.
+    /// Whether every transfer was submitted and decided, no audit's outcome is unknown, and there are no
+    /// violations.
     pub fn holds(&self) -> bool {
         let all_definite =
             self.unknown + self.audits_unknown + self.refused == 0 && self.submitted == self.transfers;
@@ -182,7 +185,8 @@ fn rounded(number: f64) -> f64 {
     (number * 1000.0).round() / 1000.0
 }
 
-/// Counts aborted transfers, grouped by the label that `name` gives their reason. Skips a transfer if `name` returns `None`.
+/// Counts aborted transfers, grouped by the label that `name` gives their reason. Skips a transfer if `name`
+/// returns `None`.
 fn count_aborted(
     submitted: &[SubmittedTransfer],
     name: fn(&AbortReason) -> Option<String>,

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::IdError;
 use unanimo_harness::{CertificatesError, ProcessError};
-use unanimo_proto::transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
+use unanimo_transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
 
 use crate::BankName;
 use crate::checks::audit::audit;
@@ -32,7 +32,8 @@ use crate::workload::progress::Progress;
 
 /// Timeout of the cluster's start, which usually takes about two seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for all transactions to finish everywhere after the load. Killed processes are restarted before this wait begins.
+/// Timeout for all transactions to finish everywhere after the load. Killed processes are restarted before
+/// this wait begins.
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options of a run.
@@ -56,7 +57,8 @@ pub struct Options {
     pub audit_every: Option<Duration>,
     /// The banks that keep their accounts in a database, each with its product.
     pub databases: Vec<(BankName, Product)>,
-    /// The number of processes of each bank with a database. If it is set, the bank's journal is in the database, too.
+    /// The number of processes of each bank with a database. If it is set, the bank's journal is in the
+    /// database, too.
     pub bank_processes: Option<u16>,
     /// A file of alert rules. The run fails if one of them fires.
     pub alerts: Option<PathBuf>,
@@ -124,8 +126,8 @@ impl From<EvidenceError> for Problem {
     }
 }
 
-/// Starts all processes, runs the transfers with faults, and audits the result. All processes have exited when this returns or
-/// is dropped.
+/// Starts all processes, runs the transfers with faults, and audits the result. All processes have exited
+/// when this returns or is dropped.
 pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunError> {
     let mut cluster = start(&options, progress).await.map_err(|problem| RunError {
         problem,
@@ -375,8 +377,8 @@ impl Callers {
     }
 }
 
-/// The number of transactions that each database still has prepared. Waits up to `QUIESCENCE_TIMEOUT` for the participants to resolve
-/// orphaned ones.
+/// The number of transactions that each database still has prepared. Waits up to `QUIESCENCE_TIMEOUT` for the
+/// participants to resolve orphaned ones.
 async fn left_prepared(
     databases: &Databases,
     progress: &Progress,

@@ -98,7 +98,8 @@ impl Cluster {
         &self.addresses
     }
 
-    /// Kills a service and restarts it. If `crash_at` is set, the new process kills itself at that crash point.
+    /// Kills a service and restarts it. If `crash_at` is set, the new process kills itself at that crash
+    /// point.
     pub fn restart(&mut self, service_kind: ServiceKind, crash_at: Option<&str>) -> Result<(), ProcessError> {
         let role = ProcessName::Service(service_kind);
         self.processes.kill(role)?;
@@ -149,7 +150,8 @@ impl Cluster {
     }
 }
 
-/// Start options with this crash point. Sets `CRASH_AT` even if there is none, so that the process does not inherit a value.
+/// Start options with this crash point. Sets `CRASH_AT` even if there is none, so that the process does not
+/// inherit a value.
 fn crashing_at(point: Option<&str>) -> StartOptions {
     StartOptions {
         environment: vec![(CRASH_AT.to_owned(), point.unwrap_or_default().to_owned())],

@@ -151,7 +151,8 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<B>) -> Self::Future {
-        // This layer cannot see the messages inside a stream, so it refuses streams. Coordinators then fall back to unary calls.
+        // This layer cannot see the messages inside a stream, so it refuses streams. Coordinators then fall
+        // back to unary calls.
         if self.plan.point.is_some() && request.uri().path() == EXCHANGE {
             *request.uri_mut() = http::Uri::from_static(UNKNOWN_METHOD);
         }

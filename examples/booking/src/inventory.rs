@@ -1,8 +1,8 @@
-//! The resource manager of all three services. Unlike the reference bank (`bank-transfer`), it manages unique items, held by
-//! interactive transactions.
+//! The resource manager of all three services. Unlike the reference bank (`bank-transfer`), it manages unique
+//! items, held by interactive transactions.
 //!
-//! A seat or a room can be claimed once; a card can be charged up to its limit. `prepare` holds a claim in memory; `commit` writes it to
-//! the ledger. The ledger is keyed by transaction, so `commit` is idempotent.
+//! A seat or a room can be claimed once; a card can be charged up to its limit. `prepare` holds a claim in
+//! memory; `commit` writes it to the ledger. The ledger is keyed by transaction, so `commit` is idempotent.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_client::{Client, Decision, InteractiveTransaction, TransactionId};
-use unanimo_proto::transport::{BadAddress, Connector as _, TcpConnector};
+use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use crate::ServiceKind;
 use crate::cluster::Addresses;
@@ -14,8 +14,8 @@ use crate::wire::payment_client::PaymentClient;
 use crate::wire::seats_client::SeatsClient;
 use crate::wire::{ChargeRequest, TakeRoomRequest, TakeSeatRequest};
 
-/// Time limit of a journey's interactive transaction: many times its usual duration, even on a busy machine. If the traveller disappears,
-/// the services release the claims after this time.
+/// Time limit of a journey's interactive transaction: many times its usual duration, even on a busy machine.
+/// If the traveller disappears, the services release the claims after this time.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of one call to a service.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,8 +1,8 @@
 //! Books a journey (a seat, a room and a payment) atomically across three services.
 //!
-//! The application ([`journey`]) calls the services sequentially, because the price depends on the seat and the room. All three join one
-//! interactive transaction: claims are provisional holds until the commit, and are released if the card is refused, a call fails, or a
-//! process crashes.
+//! The application ([`journey`]) calls the services sequentially, because the price depends on the seat and
+//! the room. All three join one interactive transaction: claims are provisional holds until the commit, and
+//! are released if the card is refused, a call fails, or a process crashes.
 //!
 //! * [`inventory`] is the resource manager of all three services: stock, holds and ledger.
 //! * [`service`] has the three gRPC services; [`process`] serves one of them beside its participant.

@@ -13,8 +13,8 @@ use unanimo_harness::run_example;
 
 /// Books journeys of a seat, a room and a payment at three services atomically, and audits the result.
 ///
-/// Starts three coordinators and three services, and stops them at the end. Exits with code 0 only if the audit holds and at
-/// least one journey was booked.
+/// Starts three coordinators and three services, and stops them at the end. Exits with code 0 only if the
+/// audit holds and at least one journey was booked.
 #[derive(Debug, Parser)]
 #[command(name = "booking", version, args_conflicts_with_subcommands = true)]
 struct Arguments {
@@ -92,7 +92,8 @@ async fn serve(role: Role) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Books journeys on a new cluster. Returns whether the audit found no violation and at least one journey was booked.
+/// Books journeys on a new cluster. Returns whether the audit found no violation and at least one journey was
+/// booked.
 async fn run_journeys(folder: &Path, journeys: usize, concurrency: usize) -> Result<bool, BoxError> {
     let mut cluster = Cluster::start(&std::env::current_exe()?, folder)?;
     let report = booking::run::run(&mut cluster, journeys, concurrency).await?;

@@ -8,8 +8,8 @@ use tokio::net::TcpListener;
 use tower::Layer as _;
 use unanimo_core::{ClusterId, IdError};
 use unanimo_participant::{JoinLayer, Participant, ParticipantOptions, StartError, StopReason};
-use unanimo_proto::transport::{Acceptor, Keepalive};
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
+use unanimo_transport::{Acceptor, Keepalive};
 
 use crate::ServiceKind;
 use crate::crash::{CrashLayer, CrashPlan};
@@ -88,7 +88,8 @@ pub enum ServiceError {
 
 /// Runs a service until it fails.
 pub async fn run(config: ServiceConfig) -> Result<(), ServiceError> {
-    // Binds the listener first, so that a second service at the same address fails before it touches any file.
+    // Binds the listener first, so that a second service at the same address fails before it touches any
+    // file.
     let listener = TcpListener::bind(&config.listen)
         .await
         .map_err(|source| ServiceError::Listen {

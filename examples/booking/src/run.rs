@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use unanimo_client::{Client, ClientError, ClientOptions};
 use unanimo_core::IdError;
 use unanimo_harness::ProcessError;
-use unanimo_proto::transport::{BadAddress, Connector as _, TcpConnector};
+use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use crate::ServiceKind;
 use crate::audit::{Ledgers, Violation, audit};

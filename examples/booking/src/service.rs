@@ -21,7 +21,8 @@ pub struct ServiceHandler {
 }
 
 impl ServiceHandler {
-    /// Joins the caller's transaction with this claim, and returns the claim as held, with its item filled in.
+    /// Joins the caller's transaction with this claim, and returns the claim as held, with its item filled
+    /// in.
     async fn claim(&self, enlistment: &Enlistment, claim: Claim) -> Result<Claim, Status> {
         self.crashes.pass(CrashPoint::BeforeJoin);
         enlistment.join(claim.encode_to_vec().into()).await?;

@@ -1,5 +1,5 @@
-//! Crashes every service at every step of a transaction. Each journey has to be booked at all three services or at none, and
-//! its traveller has to receive the right outcome.
+//! Crashes every service at every step of a transaction. Each journey has to be booked at all three services
+//! or at none, and its traveller has to receive the right outcome.
 
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 /// Journeys in each case; the service crashes during one of them.
 const JOURNEYS: usize = 6;
 const CONCURRENCY: usize = 3;
-/// Attempts of each case: on a busy machine a coordinator may retry an earlier call, which then triggers the crash instead of
-/// the second journey's call.
+/// Attempts of each case: on a busy machine a coordinator may retry an earlier call, which then triggers the
+/// crash instead of the second journey's call.
 const ATTEMPTS: usize = 5;
 /// How long the test waits for a service to crash.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -43,8 +43,8 @@ async fn restart_after_crash(cluster: &mut Cluster, service_kind: ServiceKind, w
     cluster.restart(service_kind, None).unwrap();
 }
 
-/// Crashes a service at a point. Returns false if another attempt is needed: a retried call may have triggered the crash before
-/// the second journey had a prepared branch.
+/// Crashes a service at a point. Returns false if another attempt is needed: a retried call may have
+/// triggered the crash before the second journey had a prepared branch.
 async fn crash_at_point(
     cluster: &mut Cluster,
     travel: &RunClient,
@@ -64,7 +64,8 @@ async fn crash_at_point(
         return false;
     }
     let orders = travellers(service_kind, point, attempt);
-    // For crash points after the vote, journeys run one at a time, because the checks depend on which journey triggers the crash.
+    // For crash points after the vote, journeys run one at a time, because the checks depend on which journey
+    // triggers the crash.
     let concurrency = if point.is_before_promise() { CONCURRENCY } else { 1 };
     let (results, ()) = tokio::join!(
         travel.book(orders, concurrency),

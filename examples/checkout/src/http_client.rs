@@ -48,8 +48,8 @@ impl HttpClient {
             .map_err(|_| format!("POST {url} timed out after {TIMEOUT:?}"))?
     }
 
-    /// Calls a service that deduplicates requests by key. Any status but success is an error, after which the consumer retries the
-    /// message.
+    /// Calls a service that deduplicates requests by key. Any status but success is an error, after which the
+    /// consumer retries the message.
     pub async fn call(
         &self,
         url: &str,

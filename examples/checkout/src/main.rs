@@ -10,10 +10,12 @@ use clap::{Parser, Subcommand, ValueEnum as _};
 use unanimo_harness::run_example;
 use unanimo_messages::BoxError;
 
-/// Simulates customers who click twice on their orders, kills all processes in turn, and audits the effects of the orders.
+/// Simulates customers who click twice on their orders, kills all processes in turn, and audits the effects
+/// of the orders.
 ///
-/// Runs with idempotency keys, and then without. Starts all services, PostgreSQL, MariaDB and NATS, and stops them at the end. Exits with
-/// code 0 only if, in the run with keys, each placed order has one charge, one reservation and one mail, and the other orders have none.
+/// Runs with idempotency keys, and then without. Starts all services, PostgreSQL, MariaDB and NATS, and stops
+/// them at the end. Exits with code 0 only if, in the run with keys, each placed order has one charge, one
+/// reservation and one mail, and the other orders have none.
 #[derive(Debug, Parser)]
 #[command(name = "checkout", version, args_conflicts_with_subcommands = true)]
 struct Arguments {

@@ -1,5 +1,5 @@
-//! The order service, on PostgreSQL. It records orders, and sends a mail once an order is paid. Several processes may run, each
-//! of which also serves the web shop (see [`crate::shop`]).
+//! The order service, on PostgreSQL. It records orders, and sends a mail once an order is paid. Several
+//! processes may run, each of which also serves the web shop (see [`crate::shop`]).
 
 use std::future::pending;
 
@@ -19,7 +19,8 @@ use crate::http_client::HttpClient;
 use crate::payment_service::RECEIVED;
 use crate::shop::{self, Shop};
 
-/// Maximum transactions in flight. The database server's `max_prepared_transactions` has to suffice for all processes.
+/// Maximum transactions in flight. The database server's `max_prepared_transactions` has to suffice for all
+/// processes.
 const IN_FLIGHT: usize = 50;
 
 /// The settings of a process.
@@ -57,8 +58,8 @@ pub struct Order {
     cents: i64,
 }
 
-/// Records an order, as this service's branch of the order's transaction. PostgreSQL commits the row once the other services have promised
-/// the payment and the goods.
+/// Records an order, as this service's branch of the order's transaction. PostgreSQL commits the row once the
+/// other services have promised the payment and the goods.
 ///
 /// `None` stands for an order that the shop does not take.
 pub async fn record(sql: &mut Sql, order: Option<Order>) -> Result<Vote, BoxError> {
@@ -84,15 +85,16 @@ impl Mailer {
     async fn send_mail(self, sql: &mut PostgresConnection, received: Message) -> Result<(), BoxError> {
         let find = "select customer, item, quantity from orders where id = $1";
         let order = sql.query_opt(find, &[&received.key]).await?;
-        // The payment service may learn the decision before this service does. The error makes the consumer retry the message.
+        // The payment service may learn the decision before this service does. The error makes the consumer
+        // retry the message.
         let order = order.ok_or("the order is not committed here yet")?;
         let (customer, item, quantity): (String, String, i32) = (order.get(0), order.get(1), order.get(2));
         let mail = json!({
             "customer": customer,
             "content": format!("Thank you for your order: {quantity} {item}."),
         });
-        // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
-        // retried with the same key.
+        // The message's key is the id of the order's transaction. If the process crashes before the local
+        // commit, the call is retried with the same key.
         self.http.call(&self.mails, &received.key, &mail).await?;
         let note = "update orders set paid = $2, mailed = clock_timestamp() where id = $1";
         sql.execute(note, &[&received.key, &received.time]).await?;

@@ -1,5 +1,5 @@
-//! External services: a payment provider and a mail service. Like most real ones, they accept an idempotency key and
-//! deduplicate requests.
+//! External services: a payment provider and a mail service. Like most real ones, they accept an idempotency
+//! key and deduplicate requests.
 
 use std::error::Error;
 

@@ -1,5 +1,5 @@
-//! The payment service, on PostgreSQL. It promises a payment in the order's transaction, and calls the payment provider after the
-//! decision.
+//! The payment service, on PostgreSQL. It promises a payment in the order's transaction, and calls the
+//! payment provider after the decision.
 
 use std::future::pending;
 
@@ -23,7 +23,8 @@ pub const RECEIVED: &str = "payments-received";
 /// Maximum amount of one payment, in cents.
 const LIMIT: i64 = 100_000;
 
-/// Maximum transactions in flight. The database server's `max_prepared_transactions` has to suffice for all processes.
+/// Maximum transactions in flight. The database server's `max_prepared_transactions` has to suffice for all
+/// processes.
 const IN_FLIGHT: usize = 50;
 
 /// The settings of the service.
@@ -53,8 +54,8 @@ struct Payment {
     cents: i64,
 }
 
-/// The service's branch of an order's transaction. The payment and the message to charge it are committed with the order, or not
-/// at all.
+/// The service's branch of an order's transaction. The payment and the message to charge it are committed
+/// with the order, or not at all.
 async fn promise(sql: &mut Sql, payment: Payment) -> Result<Vote, BoxError> {
     if payment.cents > LIMIT {
         return Ok(Vote::no("more than a customer may spend at once"));
@@ -83,8 +84,8 @@ struct Cashier {
 impl Cashier {
     async fn charge(self, sql: &mut PostgresConnection, due: Message) -> Result<(), BoxError> {
         let payment: Payment = serde_json::from_slice(&due.payload)?;
-        // The message's key is the id of the order's transaction. If the process crashes before the local commit, the call is
-        // retried with the same key.
+        // The message's key is the id of the order's transaction. If the process crashes before the local
+        // commit, the call is retried with the same key.
         self.http.call(&self.charges, &due.key, &payment).await?;
         let note = "update payments set charged = clock_timestamp() where id = $1";
         sql.execute(note, &[&due.key]).await?;
@@ -105,7 +106,8 @@ pub async fn run(settings: PaymentServiceSettings) -> Result<(), BoxError> {
     sql.batch_execute(include_str!("../schema/payments.sql")).await?;
     create_consumer_tables(&mut sql).await?;
 
-    // The relay starts first, because it creates the tables of the outbox, which the participant's operations use.
+    // The relay starts first, because it creates the tables of the outbox, which the participant's operations
+    // use.
     let publisher = NatsPublisher::new(NatsOptions::new(&settings.broker));
     let _relay = Relay::start(RelayOptions::new(&settings.database, "payments"), publisher).await?;
 

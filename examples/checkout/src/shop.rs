@@ -25,7 +25,8 @@ use uuid::Uuid;
 
 use crate::page::{self, Progress};
 
-/// How long an order is retried while a service is busy or down. The idempotency layer's own timeout is 30 seconds.
+/// How long an order is retried while a service is busy or down. The idempotency layer's own timeout is 30
+/// seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -119,8 +120,8 @@ pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> R
         }
         Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
         Err(error) if is_mismatch(&*error) => {
-            // An earlier request with this key got no answer, but may have succeeded. The price is part of the order, and may have changed
-            // since then.
+            // An earlier request with this key got no answer, but may have succeeded. The price is part of
+            // the order, and may have changed since then.
             let message = "this key may have placed an order with a different basket or price; ask the shop before using a new key";
             (StatusCode::UNPROCESSABLE_ENTITY, message).into_response()
         }
@@ -158,8 +159,9 @@ fn refusal(reason: AbortReason) -> String {
 
 /// Places an order at all services, or at none. The transaction's id becomes the order's number.
 ///
-/// `None` stands for an order that the shop does not take, which the order service refuses. The transaction is submitted
-/// nevertheless, because the key may belong to an order that was placed before the price list changed.
+/// `None` stands for an order that the shop does not take, which the order service refuses. The transaction
+/// is submitted nevertheless, because the key may belong to an order that was placed before the price list
+/// changed.
 async fn place(
     client: &Client,
     key: &IdempotencyKey,
@@ -179,8 +181,9 @@ async fn place(
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut attempt = 1;
     loop {
-        // An idempotency key always returns its first outcome, even an abort caused by a busy service, so each attempt needs its own key. A
-        // retried request derives the same keys, and so gets the same outcomes in the same order.
+        // An idempotency key always returns its first outcome, even an abort caused by a busy service, so
+        // each attempt needs its own key. A retried request derives the same keys, and so gets the same
+        // outcomes in the same order.
         let key = IdempotencyKey::new(&format!("{key} {attempt}"))?;
         let left = deadline.saturating_duration_since(Instant::now());
         let (id, decision) = client.submit_with_key(&key, branches.clone(), left).await?;
@@ -194,9 +197,9 @@ async fn place(
     }
 }
 
-/// The backoff after an attempt that aborted for a transient reason. It is zero if the attempt's id is below `begun`: ids rise with time,
-/// so an earlier request made that attempt and has already backed off. If a retried request backed off again for each old attempt, it might
-/// never reach a new one.
+/// The backoff after an attempt that aborted for a transient reason. It is zero if the attempt's id is below
+/// `begun`: ids rise with time, so an earlier request made that attempt and has already backed off. If a
+/// retried request backed off again for each old attempt, it might never reach a new one.
 pub fn backoff_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
     match attempt < begun {
         true => Duration::ZERO,

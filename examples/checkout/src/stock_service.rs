@@ -1,4 +1,5 @@
-//! The stock service, on MariaDB. It reserves the goods of an order, and confirms or cancels the reservation after the decision.
+//! The stock service, on MariaDB. It reserves the goods of an order, and confirms or cancels the reservation
+//! after the decision.
 
 use std::future::pending;
 

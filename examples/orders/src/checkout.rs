@@ -25,10 +25,11 @@ pub struct CustomerOrder {
     pub quantity: u32,
 }
 
-/// Places an order. `Commit` means that it is recorded and its stock is taken. `Abort` carries the reason, and means that the order has no
-/// effect.
+/// Places an order. `Commit` means that it is recorded and its stock is taken. `Abort` carries the reason,
+/// and means that the order has no effect.
 ///
-/// After an error the order may have been placed. To find out, retry the call from any process; a retry never places the order twice.
+/// After an error the order may have been placed. To find out, retry the call from any process; a retry never
+/// places the order twice.
 pub async fn place(client: &Client, order: &CustomerOrder) -> Result<Decision, Box<dyn Error + Send + Sync>> {
     place_until(client, order, Instant::now() + TIMEOUT).await
 }
@@ -62,15 +63,16 @@ pub async fn place_until(
         let (id, decision) = client.submit_with_key(&key, branches.clone(), TIMEOUT).await?;
         match decision {
             Decision::Abort(reason) if reason.may_succeed_later() => {
-                // This abort is not the outcome of the order, because an earlier call of this function may have made a later attempt, which
-                // committed.
+                // This abort is not the outcome of the order, because an earlier call of this function may
+                // have made a later attempt, which committed.
                 if Instant::now() >= deadline {
                     return Err(
                         format!("order {} timed out, outcome unknown: {reason}", order.number).into(),
                     );
                 }
-                // Transaction ids rise with time, so an id above `begun` belongs to this call. Attempts of an earlier call have backed off
-                // already; if this call backed off for each of them again, it might never reach a new attempt.
+                // Transaction ids rise with time, so an id above `begun` belongs to this call. Attempts of an
+                // earlier call have backed off already; if this call backed off for each of them again, it
+                // might never reach a new attempt.
                 if id > begun {
                     tokio::time::sleep(backoff).await;
                     backoff = (2 * backoff).min(MAX_BACKOFF);

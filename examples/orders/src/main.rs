@@ -9,10 +9,11 @@ use orders::{order_service, stock_service};
 use unanimo_harness::run_example;
 use unanimo_postgres_sqlx::BoxError;
 
-/// Places orders at a service on PostgreSQL and a service on MariaDB, kills both under load, and compares their databases.
+/// Places orders at a service on PostgreSQL and a service on MariaDB, kills both under load, and compares
+/// their databases.
 ///
-/// Starts three coordinators, the services and the database servers, and stops them at the end. Exits with code 0 only if each
-/// recorded order has its goods, and no other order has goods.
+/// Starts three coordinators, the services and the database servers, and stops them at the end. Exits with
+/// code 0 only if each recorded order has its goods, and no other order has goods.
 #[derive(Debug, Parser)]
 #[command(name = "orders", version, args_conflicts_with_subcommands = true)]
 struct Arguments {

@@ -46,7 +46,8 @@ async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> 
     Ok(Vote::Yes)
 }
 
-/// Runs the service at this address until an error stops it. All state is in the database, so several of these processes may run.
+/// Runs the service at this address until an error stops it. All state is in the database, so several of
+/// these processes may run.
 pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Result<(), BoxError> {
     let (cluster, name) = ("shop".parse()?, "orders".parse()?);
     let options = ParticipantOptions::without_folder(cluster, name, address, coordinators);
@@ -54,8 +55,8 @@ pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Re
     let orders = Postgres::connect(database, &options).await?.operation(record);
     let listener = TcpListener::bind(address).await?;
     let participant = Participant::start(options, orders).await?;
-    // The participant serves while the migrations run, because DDL waits for the transactions that the previous process left prepared, and
-    // only a running participant can end them.
+    // The participant serves while the migrations run, because DDL waits for the transactions that the
+    // previous process left prepared, and only a running participant can end them.
     let serving = async {
         participant
             .serve(listener, pending())
@@ -66,8 +67,8 @@ pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Re
     Ok(())
 }
 
-/// Applies the migrations that the database does not have yet. sqlx needs a URL with a single host, and checks the server's certificate
-/// only with `sslmode=verify-full`.
+/// Applies the migrations that the database does not have yet. sqlx needs a URL with a single host, and
+/// checks the server's certificate only with `sslmode=verify-full`.
 async fn migrate(database: &str) -> Result<(), BoxError> {
     let mut connection = PgConnection::connect(database).await?;
     let mut sql = connection.begin().await?;

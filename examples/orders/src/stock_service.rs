@@ -1,4 +1,5 @@
-//! The stock service, on MariaDB. It reserves the goods of an order, and cancels the reservation if the order fails.
+//! The stock service, on MariaDB. It reserves the goods of an order, and cancels the reservation if the order
+//! fails.
 
 use std::future::pending;
 use std::path::Path;
@@ -58,8 +59,8 @@ impl Reservation for Stock {
     }
 }
 
-/// Runs the service at this address until an error stops it. `data` is the folder for the participant's journal, which no other process may
-/// use.
+/// Runs the service at this address until an error stops it. `data` is the folder for the participant's
+/// journal, which no other process may use.
 pub async fn run(
     database: &str,
     address: &str,
@@ -85,8 +86,8 @@ async fn migrate(database: &str) -> Result<(), BoxError> {
         let find = "select name from migrations where name = ?";
         let found: Option<String> = sql.exec_first(find, (name,)).await?;
         if found.is_none() {
-            // MariaDB commits each `create table` separately. After a crash here the file runs again, so its statements have to be
-            // idempotent.
+            // MariaDB commits each `create table` separately. After a crash here the file runs again, so its
+            // statements have to be idempotent.
             sql.query_drop(statements).await?;
             sql.exec_drop("insert into migrations values (?)", (name,))
                 .await?;

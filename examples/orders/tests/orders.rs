@@ -15,7 +15,7 @@ use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
 use unanimo_harness::{Flavor, MariaDbServer, make_certificates};
 use unanimo_mariadb::Connector;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_proto::transport::TcpConnector;
+use unanimo_transport::TcpConnector;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orders");
 
@@ -56,7 +56,8 @@ fn orders_and_stock_agree_despite_kills() {
     ] {
         assert_eq!(report[field], expected, "{field}: {report}{errors}");
     }
-    // Orders are refused only if the stock is too small, so the remaining stock is below the largest order's quantity.
+    // Orders are refused only if the stock is too small, so the remaining stock is below the largest order's
+    // quantity.
     let left = |item: &str| report["left"][item].as_i64().unwrap();
     assert!(left("lamp") < 3 && left("chair") < 3, "{report}");
     let refused = report["refused"].as_object().unwrap();

@@ -36,11 +36,12 @@ use kills::{kill_while_serving, serve_as_child};
 use shop::{Shop, long_timeouts};
 use world::World;
 
-/// Orders per wave, whose requests are sent concurrently. With 128 requests per order, both processes reach the default `in_flight`.
+/// Orders per wave, whose requests are sent concurrently. With 128 requests per order, both processes reach
+/// the default `in_flight`.
 const WAVE: usize = 16;
 
-/// Tests the guarantees of the idempotency layer on private servers with durable commits. The servers store their data in the temporary
-/// folder, which has to be on a disk for `rates`.
+/// Tests the guarantees of the idempotency layer on private servers with durable commits. The servers store
+/// their data in the temporary folder, which has to be on a disk for `rates`.
 ///
 /// Exits with code 0 only if the guarantee holds.
 #[derive(Debug, Parser)]

@@ -1,8 +1,9 @@
-//! Keys and responses in MariaDB and MySQL. A request locks its key by inserting a row, which stays uncommitted while the handler runs.
+//! Keys and responses in MariaDB and MySQL. A request locks its key by inserting a row, which stays
+//! uncommitted while the handler runs.
 //!
-//! Keys are inserted in random order, so their rows are kept short. Responses are clustered by request time, so inserts append and the
-//! clean-up deletes from the other end. The request time comes from the service's clock: clock skew may delay the deletion of a response,
-//! but never hastens it.
+//! Keys are inserted in random order, so their rows are kept short. Responses are clustered by request time,
+//! so inserts append and the clean-up deletes from the other end. The request time comes from the service's
+//! clock: clock skew may delay the deletion of a response, but never hastens it.
 
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -15,12 +16,14 @@ use unanimo_sql::loan::{Isolation, Loan};
 use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::{Identity, KeyId};
 
-/// Makes [`CLAIM`] fail if another transaction holds the key: at once on MariaDB, and after MySQL's shortest wait of a second.
+/// Makes [`CLAIM`] fail if another transaction holds the key: at once on MariaDB, and after MySQL's shortest
+/// wait of a second.
 const SHORTEN_WAIT: &str =
     "set @unanimo_wait = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = /*M! 0 */ /*!80000 1 */";
 const RESTORE_WAIT: &str = "set innodb_lock_wait_timeout = @unanimo_wait, @unanimo_wait = null";
 
-/// The server's codes for a lock timeout and a deadlock. Several inserts that wait for one key deadlock when its holder rolls back.
+/// The server's codes for a lock timeout and a deadlock. Several inserts that wait for one key deadlock when
+/// its holder rolls back.
 const HELD: [&str; 2] = ["1205", "1213"];
 
 /// Inserts the key, and thereby locks it. Changes nothing if the key is committed.
@@ -40,8 +43,8 @@ const STORE: &str =
 const REMOVE_UNANSWERED: &str = "delete from unanimo_http_keys where id_high = ? and id_low = ? and received = ? and not exists (\
      select 1 from unanimo_http_responses where id_high = ? and id_low = ? and received = ?)";
 
-/// The clean-up runs in UTC, because the server subtracts intervals in local time, which is wrong by an hour across a change to or from
-/// daylight saving time.
+/// The clean-up runs in UTC, because the server subtracts intervals in local time, which is wrong by an hour
+/// across a change to or from daylight saving time.
 const CLEAN_UP_SETTINGS: &str = "set time_zone = '+00:00', sql_safe_updates = 0";
 
 /// Deletes responses, with their keys, that have expired by both the service's and the server's clock.
@@ -57,7 +60,8 @@ static REMOVE: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Begins a transaction, and inserts the key if it is free. A key without a response expires after `expiry` seconds.
+/// Begins a transaction, and inserts the key if it is free. A key without a response expires after `expiry`
+/// seconds.
 pub(super) async fn claim(
     loan: &mut Loan<impl Connection>,
     request: &Identity,
@@ -93,10 +97,11 @@ fn is_held(error: &BoxError) -> bool {
         .any(|number| HELD.contains(&number))
 }
 
-/// Ends the transaction of a duplicate request. A response may be visible before it is durable. This waits for durability, because a crash
-/// could otherwise undo a response that the client has received.
+/// Ends the transaction of a duplicate request. A response may be visible before it is durable. This waits
+/// for durability, because a crash could otherwise undo a response that the client has received.
 pub(super) async fn confirm(mut loan: Loan<impl Connection>, id: &KeyId) -> Result<(), BoxError> {
-    // Releases the shared lock on the key's row: concurrent retries would deadlock when they upgrade their locks.
+    // Releases the shared lock on the key's row: concurrent retries would deadlock when they upgrade their
+    // locks.
     loan.restart().await?;
     loan.commit_with(CONFIRM, &halves(id)).await
 }

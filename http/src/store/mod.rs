@@ -1,7 +1,7 @@
 //! Keys and responses in the service's database.
 //!
-//! A request claims its key with a lock in its SQL transaction. The lock ends with the transaction or its connection, so nothing has to
-//! be cleaned up after a crash.
+//! A request claims its key with a lock in its SQL transaction. The lock ends with the transaction or its
+//! connection, so nothing has to be cleaned up after a crash.
 
 mod mariadb;
 mod postgres;
@@ -22,7 +22,8 @@ use crate::identity::{Identity, KeyId};
 use crate::options::IdempotencyOptions;
 use crate::response::StoredResponse;
 
-/// The server's timeouts exceed the layer's timeout by this margin, so that the layer times out first, and can still reply.
+/// The server's timeouts exceed the layer's timeout by this margin, so that the layer times out first, and
+/// can still reply.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// Caps the timeout, so that times derived from it cannot overflow.
@@ -36,7 +37,8 @@ const DELETE_BATCH: u64 = 1000;
 
 pub(crate) struct Store<D: Database> {
     lender: Lender<D>,
-    /// Statement and idle transaction timeout. When it expires, the server releases the keys of a crashed process.
+    /// Statement and idle transaction timeout. When it expires, the server releases the keys of a crashed
+    /// process.
     server_timeout: Duration,
     /// How long responses are kept, in seconds.
     retention: i64,
@@ -45,8 +47,8 @@ pub(crate) struct Store<D: Database> {
 /// The cause of a failed claim, other than a database error.
 #[derive(Debug, Error)]
 pub(crate) enum ClaimError {
-    /// On MariaDB, a handler ended its transaction, which committed the key's row, and then failed. Some of the handler's changes may be
-    /// committed, too.
+    /// On MariaDB, a handler ended its transaction, which committed the key's row, and then failed. Some of
+    /// the handler's changes may be committed, too.
     #[error("a handler ended its own SQL transaction, which committed the key without a response")]
     EndedByHandler,
     #[error("cannot decrypt the stored response with the id {id:032x}")]
@@ -75,7 +77,8 @@ impl<D: Database> Store<D> {
         }
     }
 
-    /// Begins a transaction that holds the key, if the key is free and has no response. Waits for a connection until the deadline.
+    /// Begins a transaction that holds the key, if the key is free and has no response. Waits for a
+    /// connection until the deadline.
     pub(crate) async fn claim(
         &self,
         request: &Identity,
@@ -107,8 +110,8 @@ impl<D: Database> Store<D> {
                     }
                     Ok(KeyState::Held) => Ok(Claim::Held),
                     Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
-                    // The server may have closed this connection while it was idle. Others in the pool may be closed as well, so this
-                    // retries until a connection works.
+                    // The server may have closed this connection while it was idle. Others in the pool may be
+                    // closed as well, so this retries until a connection works.
                     Err(_) if loan.was_idle() => continue,
                     Err(error) => return Err(error),
                 };
@@ -119,8 +122,8 @@ impl<D: Database> Store<D> {
         with_default_timeout(claimed).await
     }
 
-    /// Seconds after which a committed key without a response is free again. Never less than the server's timeout, because the key's
-    /// handler may run until then.
+    /// Seconds after which a committed key without a response is free again. Never less than the server's
+    /// timeout, because the key's handler may run until then.
     fn expiry(&self) -> i64 {
         self.retention
             .max(self.server_timeout.as_secs_f64().ceil() as i64)
@@ -148,7 +151,8 @@ impl<D: Database> Store<D> {
         let mut removed = 0;
         loop {
             let step = with_default_timeout(async {
-                // At a higher level concurrent clean-ups would abort each other, or lock the gaps between rows and block new keys.
+                // At a higher level concurrent clean-ups would abort each other, or lock the gaps between
+                // rows and block new keys.
                 let mut loan = self.lender.begin(Isolation::ReadCommitted).await?;
                 let removed = match loan.dialect() {
                     Dialect::Postgres => postgres::remove_old(&mut loan, self.retention).await?,
@@ -171,7 +175,8 @@ pub(crate) async fn take_back<C: Connection>(loan: &mut Loan<C>) -> Result<(), B
     with_default_timeout(pin!(loan.take_back())).await
 }
 
-/// Rolls back after a handler's failure. A migration may have caused it by invalidating a cached statement, which sqlx 0.8 never evicts.
+/// Rolls back after a handler's failure. A migration may have caused it by invalidating a cached statement,
+/// which sqlx 0.8 never evicts.
 pub(crate) async fn roll_back_failure<C: Connection>(mut loan: Loan<C>) {
     if with_default_timeout(loan.connection().forget_statements())
         .await
@@ -181,7 +186,8 @@ pub(crate) async fn roll_back_failure<C: Connection>(mut loan: Loan<C>) {
     }
 }
 
-/// The id as two integers. The servers compare integers faster than bytes, and a session's character set cannot alter them.
+/// The id as two integers. The servers compare integers faster than bytes, and a session's character set
+/// cannot alter them.
 fn halves(id: &KeyId) -> [Value<'static>; 2] {
     let id = i128::from_be_bytes(*id);
     [(id >> 64) as i64, id as i64].map(Value::Integer)

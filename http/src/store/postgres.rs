@@ -1,5 +1,5 @@
-//! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the lock is lost, the table's
-//! primary key refuses a second response.
+//! Keys and responses in PostgreSQL. A request claims its idempotency key with an advisory lock. Even if the
+//! lock is lost, the table's primary key refuses a second response.
 
 use std::sync::LazyLock;
 
@@ -13,21 +13,21 @@ use crate::identity::KeyId;
 const LOCK: &str =
     "select where pg_try_advisory_xact_lock($1 # 'unanimo_http_responses'::regclass::oid::bigint)";
 
-/// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that its snapshot includes the commit
-/// of the lock's previous owner.
+/// Checks whether the key has a response. This is a separate statement, run after taking the lock, so that
+/// its snapshot includes the commit of the lock's previous owner.
 const FIND: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2";
 
 const READ: &str = "select response from unanimo_http_responses where id_high = $1 and id_low = $2";
 
-/// A durability barrier: the row lock is written to the WAL, so this transaction's commit waits for all earlier commits. The lock is
-/// shared, so duplicate requests do not wait for each other.
+/// A durability barrier: the row lock is written to the WAL, so this transaction's commit waits for all
+/// earlier commits. The lock is shared, so duplicate requests do not wait for each other.
 const CONFIRM: &str = "select from unanimo_http_responses where id_high = $1 and id_low = $2 for key share";
 
 /// Stores a response. Fails if the key has one.
 const STORE: &str = "insert into unanimo_http_responses (id_high, id_low, response) values ($1, $2, $3)";
 
-/// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by `ctid` would wait for rows that
-/// another process has locked.
+/// Deletes by the primary key. In a partitioned table several rows have the same `ctid`, so a deletion by
+/// `ctid` would wait for rows that another process has locked.
 static REMOVE: LazyLock<String> = LazyLock::new(|| {
     format!(
         "with expired as materialized (select id_high, id_low from unanimo_http_responses \
@@ -63,8 +63,8 @@ pub(super) async fn claim(loan: &mut Loan<impl Connection>, id: &KeyId) -> Resul
     })
 }
 
-/// Ends the transaction of a duplicate request. Waits for the synchronous standbys, because a commit whose wait was interrupted is visible
-/// although a failover would lose it.
+/// Ends the transaction of a duplicate request. Waits for the synchronous standbys, because a commit whose
+/// wait was interrupted is visible although a failover would lose it.
 pub(super) async fn confirm(loan: Loan<impl Connection>, id: &KeyId) -> Result<(), BoxError> {
     loan.commit_with(CONFIRM, &halves(id)).await
 }

@@ -24,7 +24,8 @@ impl Client {
         }
     }
 
-    /// Posts an order with its number as the key. Asserts that the response has status 201, and returns its content.
+    /// Posts an order with its number as the key. Asserts that the response has status 201, and returns its
+    /// content.
     pub(crate) async fn post(&mut self, path: &str, number: i64) -> io::Result<Vec<u8>> {
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: shop\r\nx-user: ann\r\nidempotency-key: \"{number}\"\r\ncontent-length: 0\r\n\r\n"

@@ -40,7 +40,8 @@ async fn a_failed_request_rolls_back_and_can_be_retried() {
     }
 }
 
-/// After the error the server has released the handler's key, and another process has run the handler for a duplicate request.
+/// After the error the server has released the handler's key, and another process has run the handler for a
+/// duplicate request.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_handler_that_ignores_an_error_cannot_commit_after_a_duplicate() {
     for shop in Shop::both("ignored_error").await {
@@ -68,7 +69,8 @@ async fn a_refusal_after_using_the_transaction_is_final() {
     }
 }
 
-/// Runs orders through a service whose table `orders` is empty, while deferred constraints and triggers refuse them.
+/// Runs orders through a service whose table `orders` is empty, while deferred constraints and triggers
+/// refuse them.
 pub(crate) async fn assert_deferred_refusals_are_final(shop: &Shop, process: &Router) {
     let rules = "alter table orders add unique (number) deferrable initially deferred; insert into orders values (1); \
          create function inspect() returns trigger language plpgsql as $$ begin case new.number \
@@ -108,7 +110,8 @@ async fn a_refusal_by_a_deferred_constraint_is_final() {
     assert_deferred_refusals_are_final(&shop, &shop.start(long_timeouts())).await;
 }
 
-/// The insert of the response succeeds, but the commit, which is sent in the same message, fails: the second trigger defers the first anew.
+/// The insert of the response succeeds, but the commit, which is sent in the same message, fails: the second
+/// trigger defers the first anew.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_commit_is_not_reported_as_a_success() {
     let shop = Shop::new(World::new(Dialect::Postgres, "failed_commit").await).await;
@@ -125,7 +128,8 @@ async fn a_failed_commit_is_not_reported_as_a_success() {
     assert_eq!(shop.orders().await, [2, 2]);
 }
 
-/// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here belongs to the layer.
+/// If the future of a statement is dropped, `mysql_async` returns its reply to the next statement, which here
+/// belongs to the layer.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cancelled_statement_leaves_no_stale_reply() {
     let shop = Shop::new(World::new(Dialect::MariaDb, "dropped_statement").await).await;
@@ -190,7 +194,8 @@ async fn a_key_committed_by_its_handler_reports_a_lost_response() {
         retention: Duration::ZERO,
         ..long_timeouts()
     });
-    // Even without retention the key is not freed before the time limit, because the first handler might still be running.
+    // Even without retention the key is not freed before the time limit, because the first handler might
+    // still be running.
     assert_eq!(send(&without_retention, order(1, "begin")).await.status, 500);
     let an_hour_ago = "update unanimo_http_keys set received = received - 3600000000";
     shop.world.run(an_hour_ago).await;
@@ -207,8 +212,8 @@ async fn a_handler_that_switches_autocommit_on_does_not_affect_the_next_request(
     assert_eq!(shop.orders().await, [1, 1]);
 }
 
-/// Sends orders until one exceeds the time limit while its handler waits, and returns its number. On a busy machine an order may exceed
-/// the limit before its handler waits.
+/// Sends orders until one exceeds the time limit while its handler waits, and returns its number. On a busy
+/// machine an order may exceed the limit before its handler waits.
 async fn exceed_time_limit(shop: &Arc<Shop>, plan: &str) -> i64 {
     let short = shop.start(IdempotencyOptions {
         time_limit: Duration::from_millis(200),

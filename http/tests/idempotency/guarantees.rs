@@ -1,4 +1,5 @@
-//! The guarantees of the layer, for any number of requests: the tests send a few, and the example `keys` sends many.
+//! The guarantees of the layer, for any number of requests: the tests send a few, and the example `keys`
+//! sends many.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -13,8 +14,8 @@ use tokio::task::JoinSet;
 
 use crate::shop::{Answer, Shop, long_timeouts, order, send};
 
-/// Sends `requests` duplicate requests for each order concurrently, and distributes them over all processes. Returns the response of each
-/// order, which has to be equal for all its requests.
+/// Sends `requests` duplicate requests for each order concurrently, and distributes them over all processes.
+/// Returns the response of each order, which has to be equal for all its requests.
 pub(crate) async fn send_concurrently(
     processes: &[Router],
     orders: Range<i64>,
@@ -37,7 +38,8 @@ pub(crate) async fn send_concurrently(
     answers.into_values().collect()
 }
 
-/// Drops `times` requests, each one await later than the one before, and retries them. Returns the longest duration of a retry.
+/// Drops `times` requests, each one await later than the one before, and retries them. Returns the longest
+/// duration of a retry.
 pub(crate) async fn drop_at_each_await(shop: &Arc<Shop>, times: i64) -> Duration {
     let process = shop.start(long_timeouts());
     let (mut waits, mut most, mut longest) = (0, 0, Duration::ZERO);

@@ -22,7 +22,8 @@ const SHOP_VARIABLE: &str = "UNANIMO_SHOP";
 /// The delay between a request and the kill grows by this step with each kill.
 const STEP: Duration = Duration::from_millis(1);
 
-/// Serves the shop until the parent ends, if this process was started as a serving child. Otherwise returns immediately.
+/// Serves the shop until the parent ends, if this process was started as a serving child. Otherwise returns
+/// immediately.
 pub(crate) async fn serve_as_child() {
     let Ok(value) = env::var(SHOP_VARIABLE) else {
         return;
@@ -44,8 +45,8 @@ pub(crate) async fn serve_as_child() {
         .unwrap();
 }
 
-/// Kills the serving process `times` times, each time during a request, and retries that request at the next process. Each process
-/// runs this program with `arguments`, and has to call [`serve_as_child`].
+/// Kills the serving process `times` times, each time during a request, and retries that request at the next
+/// process. Each process runs this program with `arguments`, and has to call [`serve_as_child`].
 pub(crate) async fn kill_while_serving(shop: &Arc<Shop>, times: i64, arguments: &[&str]) {
     let ports = PortBlock::claim().unwrap();
     let value = format!("{} {}", ports.address(0), shop.world.url);

@@ -1,4 +1,5 @@
-//! The transaction that the layer lends is safe from ordinary mistakes, and the layer refuses an unsafe server.
+//! The transaction that the layer lends is safe from ordinary mistakes, and the layer refuses an unsafe
+//! server.
 
 use std::sync::Arc;
 

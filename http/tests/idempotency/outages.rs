@@ -56,7 +56,8 @@ async fn a_replayed_response_survives_a_database_crash() {
         ..long_timeouts()
     };
     let processes = [shop.start(one_connection), shop.start(long_timeouts())];
-    // Simulates a commit that is visible, but not durable. The connection is open by then, because a login would refuse the setting.
+    // Simulates a commit that is visible, but not durable. The connection is open by then, because a login
+    // would refuse the setting.
     assert_eq!(send(&processes[0], order(0, "reject")).await.status, 400);
     let set = "set global innodb_flush_log_at_trx_commit =";
     shop.world.run(&format!("{set} 0")).await;
@@ -77,7 +78,8 @@ async fn a_response_survives_a_crash_despite_asynchronous_commits() {
     shop.world.run("checkpoint").await;
     let process = shop.start(long_timeouts());
     let mut answers = Vec::new();
-    // Sends several orders, because the first commit wakes the server's WAL writer, which may flush even an asynchronous commit.
+    // Sends several orders, because the first commit wakes the server's WAL writer, which may flush even an
+    // asynchronous commit.
     for number in 0..5 {
         answers.push(send(&process, order(number, "succeed")).await);
     }

@@ -1,4 +1,5 @@
-//! The layer with a service's own driver: the layer sees only the text of its errors, and cannot detect whether a pooler is in use.
+//! The layer with a service's own driver: the layer sees only the text of its errors, and cannot detect
+//! whether a pooler is in use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +54,8 @@ impl Connection for OwnConnection {
     }
 }
 
-/// A handler that waits until the test resumes it, and returns the server's idle transaction timeout in seconds.
+/// A handler that waits until the test resumes it, and returns the server's idle transaction timeout in
+/// seconds.
 async fn wait(State(shop): State<Arc<Shop>>, mut sql: Transaction<OwnConnection>) -> String {
     let limit = match shop.world.dialect {
         Dialect::Postgres => {

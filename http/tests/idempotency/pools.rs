@@ -59,8 +59,8 @@ async fn a_refusal_by_a_deferred_constraint_is_final_with_sqlx() {
     assert_deferred_refusals_are_final(&shop, &process).await;
 }
 
-/// Runs two cached statements. Unlike 0.8, sqlx 0.9 itself evicts a statement that has failed, so only the second statement shows whether
-/// the layer clears the cache.
+/// Runs two cached statements. Unlike 0.8, sqlx 0.9 itself evicts a statement that has failed, so only the
+/// second statement shows whether the layer clears the cache.
 async fn read(mut sql: Transaction<PgConnection>) -> StatusCode {
     for query in ["select * from orders", "select * from orders limit 1"] {
         if sqlx::query(query).execute(&mut *sql).await.is_err() {

@@ -16,8 +16,8 @@ use crate::world::World;
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_duplicates_have_one_effect_and_equal_responses() {
     const ORDERS: i64 = 50;
-    // Long timeouts, because so many requests are slow on a busy machine. Each order has its own connection, because the wait for a
-    // connection has a shorter timeout.
+    // Long timeouts, because so many requests are slow on a busy machine. Each order has its own connection,
+    // because the wait for a connection has a shorter timeout.
     let options = IdempotencyOptions {
         wait: 10 * TIMEOUT,
         connections: 64,
@@ -31,8 +31,9 @@ async fn concurrent_duplicates_have_one_effect_and_equal_responses() {
     }
 }
 
-/// The hazard: a refused request releases its key between its rollback and storing its response, so a duplicate can run in that gap. The
-/// handler refuses an order only once and accepts the duplicate, yet all requests have to get the same response.
+/// The hazard: a refused request releases its key between its rollback and storing its response, so a
+/// duplicate can run in that gap. The handler refuses an order only once and accepts the duplicate, yet all
+/// requests have to get the same response.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_duplicates_are_all_refused_or_none() {
     for shop in Shop::both("refused_at_once").await {
@@ -43,7 +44,8 @@ async fn concurrent_duplicates_are_all_refused_or_none() {
     }
 }
 
-/// PostgreSQL logs the text of a failed statement, and shows the last statement of each session in `pg_stat_activity`.
+/// PostgreSQL logs the text of a failed statement, and shows the last statement of each session in
+/// `pg_stat_activity`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_is_not_in_the_text_of_a_statement() {
     let shop = Shop::new(World::new(Dialect::Postgres, "watched").await).await;
@@ -144,7 +146,8 @@ async fn concurrent_clean_ups_delete_only_old_responses_also_in_a_partitioned_ta
         let left = "select count(*), max(id_high % 4) from unanimo_http_responses";
         assert_eq!(shop.world.integers(left).await, [1000, 0]);
     }
-    // Another process has locked the old rows of one partition. Those of the other partition have the same `ctid`s.
+    // Another process has locked the old rows of one partition. Those of the other partition have the same
+    // `ctid`s.
     let age = "update unanimo_http_responses set created = now() - interval '2 days'";
     shop.world.run(age).await;
     let mut other = shop.world.connect().await;

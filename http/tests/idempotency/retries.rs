@@ -170,7 +170,8 @@ fn hash(parts: &[&str]) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// During an upgrade, processes that know only the exact fingerprint share the table. The test reads and writes a record as they do.
+/// During an upgrade, processes that know only the exact fingerprint share the table. The test reads and
+/// writes a record as they do.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_shared_with_processes_that_know_only_the_exact_fingerprint() {
     let shop = Shop::new(World::new(Dialect::Postgres, "exact_fingerprint").await).await;

@@ -43,8 +43,8 @@ pub(crate) struct Answer {
     pub(crate) content: Bytes,
 }
 
-/// Long timeouts for slow disks, and no limit on requests in progress. The wait for a duplicate request is shorter than a
-/// handler's timeout.
+/// Long timeouts for slow disks, and no limit on requests in progress. The wait for a duplicate request is
+/// shorter than a handler's timeout.
 pub(crate) fn long_timeouts() -> IdempotencyOptions {
     IdempotencyOptions {
         in_flight: usize::MAX,
@@ -108,7 +108,8 @@ async fn count(State(shop): State<Arc<Shop>>) -> String {
     format!("{:?}", shop.orders().await)
 }
 
-/// Places an order. `plan` selects how the first attempt behaves or fails. Later attempts succeed, except with the plan `once`.
+/// Places an order. `plan` selects how the first attempt behaves or fails. Later attempts succeed, except
+/// with the plan `once`.
 async fn place(
     State(shop): State<Arc<Shop>>,
     mut sql: Transaction<Session>,
@@ -169,8 +170,8 @@ async fn place(
             _ = shop.resume.acquire() => return StatusCode::GATEWAY_TIMEOUT.into_response(),
         },
         "cut" | "cut-and-continue" => {
-            // Cancels a statement before its reply arrives. On a busy machine the reply may arrive before the timeout is checked; then the
-            // statement is retried.
+            // Cancels a statement before its reply arrives. On a busy machine the reply may arrive before the
+            // timeout is checked; then the statement is retried.
             let insert = "insert into orders values (1000 + sleep(1))";
             while let Ok(inserted) = timeout(Duration::from_millis(50), sql.run(insert)).await {
                 inserted.unwrap();
@@ -192,7 +193,8 @@ async fn place(
         _ => {}
     }
     let location = format!("/orders/{number}");
-    // Each run of the handler returns different content. It is not ASCII, to detect a conversion of the character set by the server.
+    // Each run of the handler returns different content. It is not ASCII, to detect a conversion of the
+    // character set by the server.
     let content = format!("{key} {} 安", Uuid::now_v7());
     (StatusCode::CREATED, [("location", location)], content).into_response()
 }

@@ -58,8 +58,8 @@ pub struct KeyPair {
 }
 
 impl ClientCertificate {
-    /// The certificate that the settings of a connection string name, if any. An empty setting counts as absent, and the key defaults to
-    /// the certificate's file.
+    /// The certificate that the settings of a connection string name, if any. An empty setting counts as
+    /// absent, and the key defaults to the certificate's file.
     ///
     /// # Errors
     ///

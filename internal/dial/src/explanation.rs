@@ -6,7 +6,8 @@ use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error, OtherError};
 use unanimo_core::Timestamp;
 
-/// Why a certificate is refused, as a sentence about "it". Omits the time of the check, which would defeat the deduplication of log lines.
+/// Why a certificate is refused, as a sentence about "it". Omits the time of the check, which would defeat
+/// the deduplication of log lines.
 pub fn explain_refusal(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(problem) => explain_certificate(problem),
@@ -37,7 +38,8 @@ fn explain_certificate(problem: &CertificateError) -> String {
             "its chain has an unsupported signature; authorities need RSA, Ed25519, or ECDSA P-256 or P-384 with SHA-256 or SHA-384"
                 .to_owned()
         }
-        // Authorities of one cluster have the same name: the library may try the wrong authority's key and report a bad signature.
+        // Authorities of one cluster have the same name: the library may try the wrong authority's key and
+        // report a bad signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "no authority in ca.crt has issued it; append the intermediate certificates to tls.crt, or add its authority to ca.crt"
                 .to_owned()

@@ -1,7 +1,8 @@
 //! Logins at the addresses of a database host, each with its own timeout.
 //!
-//! If one timeout covered the lookup and all addresses, no login would succeed with a dead first name server, or with a first address that
-//! drops packets, as IPv6 behind a firewall does. The attempts do not overlap, because a standby could win against a slow primary.
+//! If one timeout covered the lookup and all addresses, no login would succeed with a dead first name server,
+//! or with a first address that drops packets, as IPv6 behind a firewall does. The attempts do not overlap,
+//! because a standby could win against a slow primary.
 
 use std::error::Error;
 use std::io;
@@ -43,13 +44,14 @@ impl HostAddresses {
         self.0.shuffle(&mut rand::rng());
     }
 
-    /// Returns the first login that succeeds. `log_in` needs a timeout. It gets None for a link-local address, which the driver has to
-    /// resolve itself, because an `IpAddr` lacks the interface.
+    /// Returns the first login that succeeds. `log_in` needs a timeout. It gets None for a link-local
+    /// address, which the driver has to resolve itself, because an `IpAddr` lacks the interface.
     ///
     /// # Errors
     ///
-    /// The first error for which `is_final` is true; no further address is tried after it. Otherwise the quickest error that is not from
-    /// the operating system, if any, so that a closed port or a timeout at one address does not hide a refused password at another.
+    /// The first error for which `is_final` is true; no further address is tried after it. Otherwise the
+    /// quickest error that is not from the operating system, if any, so that a closed port or a timeout at
+    /// one address does not hide a refused password at another.
     pub async fn connect<T, E: Error + 'static, F: Future<Output = Result<T, E>>>(
         self,
         log_in: impl Fn(Option<IpAddr>) -> F,

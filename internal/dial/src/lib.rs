@@ -1,7 +1,7 @@
 //! Host names and certificates, for connections to nodes and to databases.
 //!
-//! This crate is internal: its interface may change in any release. It exists so that a service that only talks to its database shares
-//! this code with the gRPC transport without compiling that transport.
+//! This crate is internal: its interface may change in any release. It exists so that a service that only
+//! talks to its database shares this code with the gRPC transport without compiling that transport.
 
 mod client_certificate;
 pub mod explanation;

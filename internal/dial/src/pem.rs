@@ -1,4 +1,5 @@
-//! Reads and parses PEM files. Errors never quote a file's content, whereas those of the parser could quote a private key.
+//! Reads and parses PEM files. Errors never quote a file's content, whereas those of the parser could quote a
+//! private key.
 
 use std::path::Path;
 use std::{fs, io};

@@ -1,7 +1,8 @@
 //! Resolves host names with the system's resolver, and caches the answers of slow lookups.
 //!
-//! A dead first name server delays every lookup by five seconds, but callers abandon a connection attempt sooner. If each retry started
-//! from scratch, none would connect. Fast answers are not cached, so that a changed record applies to the next connection.
+//! A dead first name server delays every lookup by five seconds, but callers abandon a connection attempt
+//! sooner. If each retry started from scratch, none would connect. Fast answers are not cached, so that a
+//! changed record applies to the next connection.
 
 use std::collections::HashMap;
 use std::io;
@@ -21,7 +22,8 @@ const TTL: Duration = Duration::from_secs(15);
 
 static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::default);
 
-/// The addresses of a host, with port 0. The lookup continues if the future is dropped, so that a retry can use its answer.
+/// The addresses of a host, with port 0. The lookup continues if the future is dropped, so that a retry can
+/// use its answer.
 pub async fn resolve_host(host: &str) -> io::Result<Vec<SocketAddr>> {
     let query = (host.to_owned(), 0);
     RESOLVER
@@ -29,7 +31,8 @@ pub async fn resolve_host(host: &str) -> io::Result<Vec<SocketAddr>> {
         .await
 }
 
-/// Caches addresses as if a slow lookup had returned them. For tests, which cannot slow down the system's resolver.
+/// Caches addresses as if a slow lookup had returned them. For tests, which cannot slow down the system's
+/// resolver.
 #[doc(hidden)]
 pub fn cache_addresses(host: &str, addresses: Vec<SocketAddr>) {
     RESOLVER.cache(host.to_owned(), addresses);

@@ -1,8 +1,8 @@
-//! Recognises the causes of a failed TLS handshake. Looks at the error's text, because drivers wrap the error of rustls in types that hide
-//! it.
+//! Recognises the causes of a failed TLS handshake. Looks at the error's text, because drivers wrap the error
+//! of rustls in types that hide it.
 
-/// The alerts with which a server refuses a client's certificate. OpenSSL sends `DecryptError` if it trusts a CA with the issuer's name,
-/// but another key.
+/// The alerts with which a server refuses a client's certificate. OpenSSL sends `DecryptError` if it trusts a
+/// CA with the issuer's name, but another key.
 const CERTIFICATE_ALERTS: [&str; 7] = [
     "DecryptError",
     "UnknownCA",
@@ -13,7 +13,8 @@ const CERTIFICATE_ALERTS: [&str; 7] = [
     "CertificateUnknown",
 ];
 
-/// Adds the remedy to a login's error, if a certificate has caused it. `ca_setting` names the setting for the trusted CAs.
+/// Adds the remedy to a login's error, if a certificate has caused it. `ca_setting` names the setting for the
+/// trusted CAs.
 pub fn explain_certificate_error(error: &str, ca_setting: &str) -> Option<String> {
     let has = |prefix: &str, causes: &[&str]| {
         causes

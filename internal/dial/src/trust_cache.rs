@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout};
 /// Minimum interval between two reads of the store, which has hundreds of files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Maximum wait of a login for a reload, because the disk may stall. Without any wait, a rare login would use a store that is days old.
+/// Maximum wait of a login for a reload, because the disk may stall. Without any wait, a rare login would use
+/// a store that is days old.
 const RELOAD_WAIT: Duration = Duration::from_millis(100);
 
 /// A driver's TLS configuration. Clones share it.
@@ -30,8 +31,9 @@ impl<T: Clone + Send + 'static> TrustCache<T> {
         Self(Arc::new(Mutex::new(CachedConfig { config, next_reload })))
     }
 
-    /// The configuration for a new connection. If a reload is due, `load` runs on a blocking thread, with the previous configuration. The
-    /// previous configuration stays in use during a slow reload, and after an error.
+    /// The configuration for a new connection. If a reload is due, `load` runs on a blocking thread, with the
+    /// previous configuration. The previous configuration stays in use during a slow reload, and after an
+    /// error.
     pub async fn get<E: Display>(&self, load: impl FnOnce(T) -> Result<T, E> + Send + 'static) -> T {
         if let Some(previous) = self.claim_reload() {
             let cache = self.clone();

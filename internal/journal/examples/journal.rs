@@ -1,7 +1,8 @@
 //! Prints the content of a journal's directory: `journal DIRECTORY`.
 //!
-//! Read-only; works on damaged journals and on those in use. Also prints where the valid records end, and why. Exits with 1 if recovery
-//! would refuse the journal. If it reports damage in a journal in use, stop the writer and run it again to confirm.
+//! Read-only; works on damaged journals and on those in use. Also prints where the valid records end, and
+//! why. Exits with 1 if recovery would refuse the journal. If it reports damage in a journal in use, stop the
+//! writer and run it again to confirm.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -79,8 +79,8 @@ pub enum OpenError {
         /// The remedy for the operator, which ends the message.
         repair: &'static str,
     },
-    /// The replay hint belongs to another journal, or is stale because records after its landmark were released. Nothing was changed. The
-    /// journal itself may be intact: open it again without the hint.
+    /// The replay hint belongs to another journal, or is stale because records after its landmark were
+    /// released. Nothing was changed. The journal itself may be intact: open it again without the hint.
     #[error(
         "the replay hint does not match the {journal}: its landmark, record {sequence}, is missing or different, or later \
          records were released"
@@ -133,8 +133,8 @@ pub enum AppendError {
         /// The name of the journal.
         journal: &'static str,
     },
-    /// The journal has failed. If an append has returned this error, the record is not in the journal. If a callback has received it, the
-    /// outcome is unknown.
+    /// The journal has failed. If an append has returned this error, the record is not in the journal. If a
+    /// callback has received it, the outcome is unknown.
     #[error(transparent)]
     Failed(#[from] JournalFailure),
 }
@@ -150,7 +150,8 @@ impl AppendError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The journal was opened without [`reads_back`](crate::Options::reads_back), so it has no index for reads.
+    /// The journal was opened without [`reads_back`](crate::Options::reads_back), so it has no index for
+    /// reads.
     #[error("record {sequence} cannot be read: the {journal} was opened for replay only")]
     ReplayedOnly {
         /// The name of the journal.

@@ -3,10 +3,12 @@
 use std::io;
 use std::sync::Arc;
 
-/// A disk operation has failed. If the journal was open, it accepts no further appends (R10), and the process must stop serving.
+/// A disk operation has failed. If the journal was open, it accepts no further appends (R10), and the process
+/// must stop serving.
 ///
-/// A record whose callback receives this error may or may not be in the journal after recovery. The journal does not retry: after a
-/// failed sync, the kernel may report success for a second one although it has dropped the data.
+/// A record whose callback receives this error may or may not be in the journal after recovery. The journal
+/// does not retry: after a failed sync, the kernel may report success for a second one although it has
+/// dropped the data.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("the {journal} could not {operation} {file}: {source}")]
 pub struct JournalFailure {

@@ -104,8 +104,8 @@ pub enum Ending {
         /// The offset in that file.
         offset: u64,
     },
-    /// A torn tail follows the last record. Recovery removes it. Nothing in the journal indicates that any of it was
-    /// acknowledged.
+    /// A torn tail follows the last record. Recovery removes it. Nothing in the journal indicates that any of
+    /// it was acknowledged.
     Torn {
         /// The last record that is whole.
         last: Sequence,
@@ -135,8 +135,8 @@ pub enum Ending {
 
 /// Reads the directory of a journal in any state, and changes nothing.
 ///
-/// The reads are not atomic, so a concurrent writer can make records or segments seem missing. A journal that seems damaged is read up to
-/// three times, but only a report on a journal that is not in use is conclusive.
+/// The reads are not atomic, so a concurrent writer can make records or segments seem missing. A journal that
+/// seems damaged is read up to three times, but only a report on a journal that is not in use is conclusive.
 pub fn inspect(disk: &dyn Disk) -> io::Result<Inspection> {
     for _ in 1..ATTEMPTS {
         match inspect_once(disk) {

@@ -1,5 +1,5 @@
-//! The handle of a journal: appends, truncation, release and reads. [`recovery`](crate::recovery) opens the journal, and the
-//! [`Writer`](crate::Writer) makes its records durable.
+//! The handle of a journal: appends, truncation, release and reads. [`recovery`](crate::recovery) opens the
+//! journal, and the [`Writer`](crate::Writer) makes its records durable.
 
 use std::fmt;
 use std::future::Future;
@@ -20,8 +20,8 @@ use crate::write::state::{Callback, Priority, State};
 
 /// A durable append-only journal. Clones are cheap, and can be used from any thread.
 ///
-/// Only [`open`](Journal::open) and [`read`](Journal::read) wait for the disk. Dropping the last handle closes the
-/// journal, as [`close`](Journal::close) does.
+/// Only [`open`](Journal::open) and [`read`](Journal::read) wait for the disk. Dropping the last handle
+/// closes the journal, as [`close`](Journal::close) does.
 #[derive(Clone)]
 pub struct Journal {
     shared: Arc<SharedState>,
@@ -51,10 +51,12 @@ impl Journal {
         }
     }
 
-    /// Appends a record and returns its position. `durable` is called when the record is on disk, or the journal has failed.
+    /// Appends a record and returns its position. `durable` is called when the record is on disk, or the
+    /// journal has failed.
     ///
-    /// Positions are assigned, and callbacks run, in the order of the calls. Callbacks run on the writer's thread, so they must be short
-    /// and must not panic. If this call returns an error, the callback is not called, and the record is not in the journal.
+    /// Positions are assigned, and callbacks run, in the order of the calls. Callbacks run on the writer's
+    /// thread, so they must be short and must not panic. If this call returns an error, the callback is not
+    /// called, and the record is not in the journal.
     pub fn append(
         &self,
         payload: impl Into<Bytes>,
@@ -78,7 +80,8 @@ impl Journal {
         )
     }
 
-    /// Ends the linger of all records appended so far. Call this after the last of several consecutive appends.
+    /// Ends the linger of all records appended so far. Call this after the last of several consecutive
+    /// appends.
     pub fn end_linger(&self) {
         let state = self.shared.lock();
         if state.front().is_some() {
@@ -102,16 +105,16 @@ impl Journal {
         self.end_linger();
     }
 
-    /// Appends a record that does not force a sync. The writer writes it soon and in order. It becomes durable with the next record that
-    /// forces a sync, at the latest when the journal is closed.
+    /// Appends a record that does not force a sync. The writer writes it soon and in order. It becomes
+    /// durable with the next record that forces a sync, at the latest when the journal is closed.
     pub fn append_lazily(&self, payload: impl Into<Bytes>) -> Result<Sequence, AppendError> {
         self.enqueue(payload.into(), None, None, Priority::Deferrable)
     }
 
     /// Appends a record. Returns its position, and a future that resolves when the record is durable.
     ///
-    /// Dropping the future does not cancel the append. If the future returns an error, the outcome is unknown: the record may or may not
-    /// be in the journal when it is opened again.
+    /// Dropping the future does not cancel the append. If the future returns an error, the outcome is
+    /// unknown: the record may or may not be in the journal when it is opened again.
     pub fn append_durable(
         &self,
         payload: impl Into<Bytes>,
@@ -126,14 +129,15 @@ impl Journal {
         // The send fails only if the caller has dropped the future and needs no result.
         let sequence = self.append(payload, move |result| drop(sender.send(result)))?;
         let shared = Arc::clone(&self.shared);
-        // A closed channel means that the callback was never called, which happens only if the writer has panicked.
+        // A closed channel means that the callback was never called, which happens only if the writer has
+        // panicked.
         let durable = receiver.map(move |result| result.unwrap_or_else(|_| Err(shared.writer_lost())));
         Ok((sequence, durable))
     }
 
-    /// Atomically truncates the journal after position `after`, and appends `payload`. After this call the truncated records cannot be
-    /// read. Positions are never reused: the new record has a higher position than the truncated records. Otherwise this method behaves
-    /// like [`append`](Journal::append).
+    /// Atomically truncates the journal after position `after`, and appends `payload`. After this call the
+    /// truncated records cannot be read. Positions are never reused: the new record has a higher position
+    /// than the truncated records. Otherwise this method behaves like [`append`](Journal::append).
     ///
     /// # Panics
     ///
@@ -152,8 +156,8 @@ impl Journal {
         )
     }
 
-    /// Releases the records before `before`. After this call they cannot be read, and the writer removes segments that hold only released
-    /// records. Until a segment is removed, recovery may replay its records.
+    /// Releases the records before `before`. After this call they cannot be read, and the writer removes
+    /// segments that hold only released records. Until a segment is removed, recovery may replay its records.
     pub fn release_before(&self, before: Sequence) {
         let mut state = self.shared.lock();
         let before = before.min(state.next);
@@ -220,14 +224,15 @@ impl Journal {
         self.shared.lock().durable
     }
 
-    /// The bytes in the writer's queue, which [`Options::max_queued_bytes`](crate::Options::max_queued_bytes) limits. For callers that
-    /// shed load before the queue is full.
+    /// The bytes in the writer's queue, which [`Options::max_queued_bytes`](crate::Options::max_queued_bytes)
+    /// limits. For callers that shed load before the queue is full.
     pub fn queued_bytes(&self) -> usize {
         self.shared.lock().queued_bytes
     }
 
-    /// Registers a hook for the failure of the journal, after which the process must stop serving (R10). The hook runs once, on the
-    /// writer's thread, before any callback of a waiting append. If the journal has already failed, the hook runs immediately.
+    /// Registers a hook for the failure of the journal, after which the process must stop serving (R10). The
+    /// hook runs once, on the writer's thread, before any callback of a waiting append. If the journal has
+    /// already failed, the hook runs immediately.
     pub fn on_failure(&self, hook: impl FnOnce(JournalFailure) + Send + 'static) {
         let mut state = self.shared.lock();
         match state.failed.clone() {
@@ -239,12 +244,12 @@ impl Journal {
         }
     }
 
-    /// Registers a hook that runs on the writer's thread after each forced write, once for the whole group, and after the callbacks of
-    /// its records. [`durable`](Self::durable) then returns the last durable position. Waking a task once for each group is cheaper than
-    /// once for each record.
+    /// Registers a hook that runs on the writer's thread after each forced write, once for the whole group,
+    /// and after the callbacks of its records. [`durable`](Self::durable) then returns the last durable
+    /// position. Waking a task once for each group is cheaper than once for each record.
     ///
-    /// The hook must be short and must not panic. It must not own a handle of the journal, because the journal would then never be
-    /// closed.
+    /// The hook must be short and must not panic. It must not own a handle of the journal, because the
+    /// journal would then never be closed.
     ///
     /// # Panics
     ///
@@ -253,8 +258,8 @@ impl Journal {
         self.shared.on_durable(Box::new(hook));
     }
 
-    /// Refuses further appends. The writer writes and syncs the queued records, seals the journal, and ends. To wait for this, join its
-    /// thread, or step it until it returns `Closed`.
+    /// Refuses further appends. The writer writes and syncs the queued records, seals the journal, and ends.
+    /// To wait for this, join its thread, or step it until it returns `Closed`.
     pub fn close(&self) {
         close(&self.shared);
     }

@@ -1,7 +1,8 @@
 //! A durable append-only journal with group commit.
 //!
-//! The coordinator's Raft log and a participant's promises are stored in a [`Journal`]. If the callback of a record has reported success,
-//! the record is on disk, and the next recovery replays it in order, even after a crash or a power loss.
+//! The coordinator's Raft log and a participant's promises are stored in a [`Journal`]. If the callback of a
+//! record has reported success, the record is on disk, and the next recovery replays it in order, even after
+//! a crash or a power loss.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -22,18 +23,21 @@
 //! # Guarantees
 //!
 //! - Callbacks run in the order of the appends, after the forced write that covers them.
-//! - Positions ([`Sequence`]) increase by one. The position of a durable record is never reused, not even after a truncation.
-//! - The first error of a write or a sync is final (R10): every waiting and every later append gets [`JournalFailure`], nothing is retried,
-//!   and the hook of [`Journal::on_failure`] notifies the owner, which stops the process.
-//! - Recovery removes a torn tail, and nothing else. If a durable record is missing or damaged, recovery returns an error with the
-//!   location of the damage and the remedy. The readme proves this case by case.
+//! - Positions ([`Sequence`]) increase by one. The position of a durable record is never reused, not even
+//!   after a truncation.
+//! - The first error of a write or a sync is final (R10): every waiting and every later append gets
+//!   [`JournalFailure`], nothing is retried, and the hook of [`Journal::on_failure`] notifies the owner,
+//!   which stops the process.
+//! - Recovery removes a torn tail, and nothing else. If a durable record is missing or damaged, recovery
+//!   returns an error with the location of the damage and the remedy. The readme proves this case by case.
 //!
 //! # Parts
 //!
-//! A [`Disk`] is one directory: a [`RealDisk`] on a file system, or a [`SimulatedDisk`] in memory, which injects lost writes, torn writes
-//! and errors. The [`Writer`] performs the group commit, on a thread ([`Writer::spawn`]), in a task ([`RunningWriter`]), or step by step
-//! in a test ([`Writer::step`]). [`inspect`](fn@inspect) returns the content of a journal, and an example prints it:
-//! `cargo run -p unanimo-journal --example journal -- DIRECTORY`.
+//! A [`Disk`] is one directory: a [`RealDisk`] on a file system, or a [`SimulatedDisk`] in memory, which
+//! injects lost writes, torn writes and errors. The [`Writer`] performs the group commit, on a thread
+//! ([`Writer::spawn`]), in a task ([`RunningWriter`]), or step by step in a test ([`Writer::step`]).
+//! [`inspect`](fn@inspect) returns the content of a journal, and an example prints it: `cargo run -p
+//! unanimo-journal --example journal -- DIRECTORY`.
 //!
 //! There is no compaction: space is freed only by releasing whole segments, the oldest first.
 
@@ -78,7 +82,8 @@ pub type Known<'a> = ReplayHint<'a>;
 #[deprecated(note = "use `DeferredCheck`")]
 pub type Unread = DeferredCheck;
 
-// Aliases for backward compatibility. They are re-exports, because a program cannot import variants through a type alias.
+// Aliases for backward compatibility. They are re-exports, because a program cannot import variants through a
+// type alias.
 #[doc(hidden)]
 pub use inspect::FrameValidity as FrameStanding;
 #[doc(hidden)]

@@ -1,5 +1,6 @@
-//! Mutation testing: planted bugs, which the tests have to detect. The bugs exist only with the feature `mutants`. This module copies
-//! the mechanism of `unanimo-core`, because the journal does not depend on that crate.
+//! Mutation testing: planted bugs, which the tests have to detect. The bugs exist only with the feature
+//! `mutants`. This module copies the mechanism of `unanimo-core`, because the journal does not depend on that
+//! crate.
 
 use std::sync::OnceLock;
 

@@ -15,24 +15,27 @@ pub(crate) const SEGMENT_BYTES_MAX: u64 = 1024 * MIB;
 /// The limits may change when the journal is reopened. Existing segments keep their size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The purpose of this journal, such as `raft log`. It appears in messages and, with dashes instead of spaces, in file names.
+    /// The purpose of this journal, such as `raft log`. It appears in messages and, with dashes instead of
+    /// spaces, in file names.
     pub name: &'static str,
     /// The remedy that error messages suggest when records are damaged.
     pub repair: &'static str,
-    /// Size of a new segment file, from 4 KiB to 1 GiB. Recovery reads whole segments into memory. Default 64 MiB.
+    /// Size of a new segment file, from 4 KiB to 1 GiB. Recovery reads whole segments into memory. Default 64
+    /// MiB.
     pub segment_bytes: u64,
     /// Maximum bytes of a record's payload. It must fit into a segment. Default 8 MiB.
     pub max_record_bytes: u32,
     /// Maximum bytes in the writer's queue. Further appends return the error `Full`. Default 64 MiB.
     pub max_queued_bytes: usize,
-    /// Maximum bytes that share one sync. The limit bounds how long a group delays its first record. A record above the limit is written
-    /// alone. Default 4 MiB.
+    /// Maximum bytes that share one sync. The limit bounds how long a group delays its first record. A record
+    /// above the limit is written alone. Default 4 MiB.
     pub max_group_bytes: usize,
-    /// Whether the owner reads records with [`Journal::read`](crate::Journal::read). This needs an open file for each segment and 8 bytes
-    /// of memory for each record, so set it to false for a long journal that is only replayed. Default true.
+    /// Whether the owner reads records with [`Journal::read`](crate::Journal::read). This needs an open file
+    /// for each segment and 8 bytes of memory for each record, so set it to false for a long journal that is
+    /// only replayed. Default true.
     pub reads_back: bool,
-    /// Linger: how long a record passed to [`append_lingering`](crate::Journal::append_lingering) may wait to share a forced write with
-    /// later records. Default 50 ms.
+    /// Linger: how long a record passed to [`append_lingering`](crate::Journal::append_lingering) may wait to
+    /// share a forced write with later records. Default 50 ms.
     pub patience: Duration,
 }
 

@@ -4,8 +4,9 @@ use std::fmt;
 
 /// The position of a record in its journal.
 ///
-/// The first record has position 1, and each later one the next position. The position of a durable record is never reused, not even after
-/// a truncation, which itself occupies a position. Positions are comparable only within one journal.
+/// The first record has position 1, and each later one the next position. The position of a durable record is
+/// never reused, not even after a truncation, which itself occupies a position. Positions are comparable only
+/// within one journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(u64);
 

@@ -1,5 +1,5 @@
-//! Measures how fast a table alone can apply decisions. Each transaction has two members; it is decided and, some transactions later,
-//! acknowledged, with the same reads and changes as in the coordinator.
+//! Measures how fast a table alone can apply decisions. Each transaction has two members; it is decided and,
+//! some transactions later, acknowledged, with the same reads and changes as in the coordinator.
 //!
 //! `cargo run --release -p unanimo-table --example decide_and_acknowledge -- [transactions] [per batch]`
 

@@ -8,8 +8,8 @@ use crate::error::Part;
 use crate::key::Key;
 use crate::limits::{MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
-/// Keys and their new values; `None` removes the key. Sorted, so that simulation runs are deterministic. A hash
-/// map would also be slower: it moves its entries as it grows.
+/// Keys and their new values; `None` removes the key. Sorted, so that simulation runs are deterministic. A
+/// hash map would also be slower: it moves its entries as it grows.
 pub(crate) type Changes = BTreeMap<Key, Option<Vec<u8>>>;
 
 /// The change of a key: a value, or `Some(None)` if it is removed.
@@ -21,14 +21,14 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
     found.map(Option::as_deref)
 }
 
-/// Changes that a table applies atomically. The last change of a key wins: a `put` followed by a `remove` of the
-/// same key removes it.
+/// Changes that a table applies atomically. The last change of a key wins: a `put` followed by a `remove` of
+/// the same key removes it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Batch {
     /// Shared with the memtable from which the batch was made, because that memtable still serves reads.
     changes: Arc<Changes>,
-    /// Whether a table has built this batch from batches that it has already checked against the size limits. If so, this batch may exceed
-    /// them.
+    /// Whether a table has built this batch from batches that it has already checked against the size limits.
+    /// If so, this batch may exceed them.
     is_exempt: bool,
 }
 
@@ -54,7 +54,8 @@ impl Batch {
         Arc::make_mut(&mut self.changes).insert(Key::new(key), value);
     }
 
-    /// The change of `key`: its value, or `Some(None)` if the batch removes it. `None` if the batch does not change it.
+    /// The change of `key`: its value, or `Some(None)` if the batch removes it. `None` if the batch does not
+    /// change it.
     pub fn change(&self, key: impl AsRef<[u8]>) -> Option<Option<&[u8]>> {
         find(&self.changes, key.as_ref())
     }

@@ -9,7 +9,8 @@
 
 use crate::{Batch, Entry, TableError};
 
-/// The target size of a block. A leaf in sled has up to about sixteen blocks, and sled rewrites whole leaves from time to time.
+/// The target size of a block. A leaf in sled has up to about sixteen blocks, and sled rewrites whole leaves
+/// from time to time.
 const BLOCK_BYTES: usize = 4096;
 
 const ENTRY_HEADER_BYTES: usize = 6;
@@ -62,8 +63,8 @@ impl<'a> Entries<'a> {
     }
 }
 
-/// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. If `block` is `None`, the changes form new
-/// blocks after the last one.
+/// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. If `block` is
+/// `None`, the changes form new blocks after the last one.
 pub(crate) fn change(
     block: Option<&Entry>,
     changes: &[ChangeRef<'_>],
@@ -97,8 +98,8 @@ fn merge<'a>(entries: &[(&'a [u8], &'a [u8])], changes: &[ChangeRef<'a>]) -> Vec
     merged
 }
 
-/// Packs entries into blocks of about equal size. As a result, an oversized block splits into two halves with room to grow, while a large
-/// batch of new entries yields nearly full blocks.
+/// Packs entries into blocks of about equal size. As a result, an oversized block splits into two halves with
+/// room to grow, while a large batch of new entries yields nearly full blocks.
 fn pack(entries: &[(&[u8], &[u8])], blocks: &mut Batch) {
     let bytes = |(key, value): &(&[u8], &[u8])| key.len() + value.len();
     let total: usize = entries.iter().map(bytes).sum();

@@ -1,9 +1,10 @@
 //! The digest of a table's contents.
 
-/// The number of batches and entries of a table, and a sum of the hashes of all entries. The sum does not depend on
-/// their order, so a batch updates it without reading the rest.
+/// The number of batches and entries of a table, and a sum of the hashes of all entries. The sum does not
+/// depend on their order, so a batch updates it without reading the rest.
 ///
-/// The digest is stored in the same batch as the entries. If the entries do not match it, sled has lost or corrupted data without an error.
+/// The digest is stored in the same batch as the entries. If the entries do not match it, sled has lost or
+/// corrupted data without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Digest {
     pub(crate) batches: u64,

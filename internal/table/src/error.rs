@@ -23,8 +23,8 @@ pub enum TableError {
     #[error("the empty key is reserved")]
     EmptyKey,
 
-    /// A read, a write or a checkpoint has failed, in this call or an earlier one. It is unknown what is on disk,
-    /// so the table refuses every later call: the process must stop, and open the table again.
+    /// A read, a write or a checkpoint has failed, in this call or an earlier one. It is unknown what is on
+    /// disk, so the table refuses every later call: the process must stop, and open the table again.
     #[error("the {table} table failed to {operation} and refuses every later call: {reason}")]
     Failed {
         /// The name of the table.
@@ -39,7 +39,8 @@ pub enum TableError {
     #[error("the checkpointer is closed")]
     Closed,
 
-    /// Another process, or another table of this process, has the directory open. The directory was not changed.
+    /// Another process, or another table of this process, has the directory open. The directory was not
+    /// changed.
     #[error("the directory {} is in use by another process, or by another table in this process", directory.display())]
     Locked {
         /// The directory of the table.
@@ -69,8 +70,8 @@ pub enum TableError {
         entry: String,
     },
 
-    /// A system call failed while the table was being opened. This does not mean that the contents are damaged.
-    /// They are still in place, unless the opening had already found damage and set them aside.
+    /// A system call failed while the table was being opened. This does not mean that the contents are
+    /// damaged. They are still in place, unless the opening had already found damage and set them aside.
     #[error("cannot {operation} {}: {reason}", path.display())]
     Open {
         /// The verb that follows "cannot" in the message.

@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use crate::TableError;
 
-/// The first error of a table, which every later call returns. After a failed write or sync the pages in memory may differ from those on
-/// disk, so a read could return changes that a restart loses.
+/// The first error of a table, which every later call returns. After a failed write or sync the pages in
+/// memory may differ from those on disk, so a read could return changes that a restart loses.
 #[derive(Debug)]
 pub(crate) struct FailStop {
     table: &'static str,

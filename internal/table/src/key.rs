@@ -10,8 +10,8 @@ const INLINE: usize = 24;
 
 /// A key that is compared in the order of its bytes.
 ///
-/// Hot path: each change is inserted into a batch and a memtable. Inline keys are compared as numbers, without a pointer to follow or a
-/// call of `memcmp`.
+/// Hot path: each change is inserted into a batch and a memtable. Inline keys are compared as numbers,
+/// without a pointer to follow or a call of `memcmp`.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Key {
     /// Padded with zeros.

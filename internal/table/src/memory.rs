@@ -11,8 +11,8 @@ use crate::{Batch, Entry, Table, TableError};
 
 const NAME: &str = "simulated";
 
-/// A table in memory that crashes and fails on demand, for simulations. Clones are handles of the same table: the simulation keeps its own
-/// handle, so the table outlives a crash of the simulated process.
+/// A table in memory that crashes and fails on demand, for simulations. Clones are handles of the same table:
+/// the simulation keeps its own handle, so the table outlives a crash of the simulated process.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryTable {
     state: Arc<Mutex<State>>,
@@ -50,8 +50,9 @@ impl MemoryTable {
         Self::default()
     }
 
-    /// Simulates a crash: the table keeps all batches up to the last checkpoint, and some of the next ones. The seed determines their
-    /// number. Injected and past failures are cleared. Returns the number of lost batches.
+    /// Simulates a crash: the table keeps all batches up to the last checkpoint, and some of the next ones.
+    /// The seed determines their number. Injected and past failures are cleared. Returns the number of lost
+    /// batches.
     pub fn crash(&self, seed: u64) -> usize {
         let mut state = self.lock();
         let kept = mix(seed) as usize % (state.unsynced.len() + 1);
@@ -64,7 +65,8 @@ impl MemoryTable {
         lost
     }
 
-    /// Makes the next checkpoint fail. The next [`crash`](Self::crash) determines how much of it has reached the disk.
+    /// Makes the next checkpoint fail. The next [`crash`](Self::crash) determines how much of it has reached
+    /// the disk.
     pub fn fail_next_checkpoint(&self) {
         self.lock().fail_next_checkpoint = true;
     }

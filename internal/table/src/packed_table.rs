@@ -15,12 +15,14 @@ const ESTIMATED_BLOCK_ENTRIES: usize = 8;
 
 /// A table that packs many small entries into each entry of a base table, in *blocks* of about 4 KiB.
 ///
-/// A small change costs sled about as much as a large one, and a sled page has about sixteen entries. Keys that arrive in order, such
-/// as those of transactions, fill one block after another, so that sled writes one change instead of dozens. This requires large batches,
-/// such as those of a [`WriteBackTable`](crate::WriteBackTable), because each batch begins a new block after the last key. With keys in
-/// random order, packing is inefficient, because each small change rewrites a whole block.
+/// A small change costs sled about as much as a large one, and a sled page has about sixteen entries. Keys
+/// that arrive in order, such as those of transactions, fill one block after another, so that sled writes one
+/// change instead of dozens. This requires large batches, such as those of a
+/// [`WriteBackTable`](crate::WriteBackTable), because each batch begins a new block after the last key. With
+/// keys in random order, packing is inefficient, because each small change rewrites a whole block.
 ///
-/// A block is stored under the key of its last entry. So a key belongs to the first block stored at or after that key.
+/// A block is stored under the key of its last entry. So a key belongs to the first block stored at or after
+/// that key.
 pub struct PackedTable {
     base: Arc<dyn Table>,
     /// Serialises `apply`.

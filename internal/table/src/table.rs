@@ -7,11 +7,12 @@ pub type Entry = (Vec<u8>, Vec<u8>);
 
 /// A persistent ordered map from byte strings to byte strings.
 ///
-/// Applied batches are visible immediately, and durable after the next [`checkpoint`](Table::checkpoint). After a crash the table has all
-/// batches up to the last checkpoint, and possibly some of the next ones: complete batches, without a gap.
+/// Applied batches are visible immediately, and durable after the next [`checkpoint`](Table::checkpoint).
+/// After a crash the table has all batches up to the last checkpoint, and possibly some of the next ones:
+/// complete batches, without a gap.
 ///
-/// After the first error of a write or a checkpoint it is unknown what is on disk, so every later call returns
-/// [`TableError::Failed`], and the process must stop serving (R10).
+/// After the first error of a write or a checkpoint it is unknown what is on disk, so every later call
+/// returns [`TableError::Failed`], and the process must stop serving (R10).
 pub trait Table: Send + Sync + 'static {
     /// The value of `key`, or `None` if it has none.
     ///
@@ -21,18 +22,18 @@ pub trait Table: Send + Sync + 'static {
     /// [`TableError::Failed`].
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
 
-    /// Applies the batch atomically. It is visible to every `get` and `scan` that starts after this call, and durable only when a
-    /// checkpoint that starts after this call has returned.
+    /// Applies the batch atomically. It is visible to every `get` and `scan` that starts after this call, and
+    /// durable only when a checkpoint that starts after this call has returned.
     ///
     /// # Errors
     ///
-    /// [`TableError::TooLarge`] and [`TableError::EmptyKey`] change nothing. After [`TableError::Failed`] the batch may or may not
-    /// be in the table at the next opening.
+    /// [`TableError::TooLarge`] and [`TableError::EmptyKey`] change nothing. After [`TableError::Failed`] the
+    /// batch may or may not be in the table at the next opening.
     fn apply(&self, batch: Batch) -> Result<(), TableError>;
 
     /// At most `limit` entries from `from` (inclusive) until `until` (exclusive; to the end of the table if
-    /// `None`), in key order. A call sees one state of the table, never half a batch. For the next page pass the
-    /// last key followed by a zero byte; for the first page `from` may be empty.
+    /// `None`), in key order. A call sees one state of the table, never half a batch. For the next page pass
+    /// the last key followed by a zero byte; for the first page `from` may be empty.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! The headers of W3C Trace Context. The parser drops malformed headers without an error, because a call must not fail because of its
-//! trace.
+//! The headers of W3C Trace Context. The parser drops malformed headers without an error, because a call must
+//! not fail because of its trace.
 
 use std::sync::Arc;
 
@@ -12,13 +12,14 @@ const STATE: &str = "tracestate";
 
 /// Bytes of a `traceparent` of version 00. Later versions begin with the same fields.
 const PARENT_BYTES: usize = 55;
-/// The sampled flag: the caller records the trace. From headers of later versions the parser keeps only this flag.
+/// The sampled flag: the caller records the trace. From headers of later versions the parser keeps only this
+/// flag.
 const SAMPLED: u8 = 1;
 
 /// Maximum entries of a `tracestate`.
 const MAX_ENTRIES: usize = 32;
-/// Maximum bytes of a `tracestate` that is propagated. From a longer one the parser drops whole entries: first the large ones, then the
-/// last ones.
+/// Maximum bytes of a `tracestate` that is propagated. From a longer one the parser drops whole entries:
+/// first the large ones, then the last ones.
 const MAX_STATE_BYTES: usize = 512;
 const LARGE_ENTRY_BYTES: usize = 128;
 /// Maximum bytes of a key, and of a value.
@@ -26,7 +27,8 @@ const MAX_TEXT_BYTES: usize = 256;
 
 const WHITESPACE: [char; 2] = [' ', '\t'];
 
-/// The position of a call or a message in a distributed trace. It has the size of a pointer, because queued calls contain it.
+/// The position of a call or a message in a distributed trace. It has the size of a pointer, because queued
+/// calls contain it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext(Arc<Position>);
 
@@ -50,7 +52,8 @@ impl TraceContext {
         }))
     }
 
-    /// Reads the values of the headers `traceparent` and `tracestate`. The state may be empty. None if `traceparent` is malformed.
+    /// Reads the values of the headers `traceparent` and `tracestate`. The state may be empty. None if
+    /// `traceparent` is malformed.
     pub fn parse(parent: &str, state: &str) -> Option<Self> {
         let (trace_id, parent_id, flags) = parse_parent(parent)?;
         Some(Self::new(trace_id, parent_id, flags, state))

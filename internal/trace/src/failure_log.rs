@@ -31,7 +31,8 @@ impl FailureLog {
         }))
     }
 
-    /// Counts a failure. If the caller should log it, returns the number of failures omitted since the last warning.
+    /// Counts a failure. If the caller should log it, returns the number of failures omitted since the last
+    /// warning.
     pub fn admit(&self) -> Option<u64> {
         let now = Instant::now();
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,4 +1,5 @@
-//! Distributed traces: a [`TraceContext`] is the position of a call or a message in a trace, and a [`Span`] continues the trace.
+//! Distributed traces: a [`TraceContext`] is the position of a call or a message in a trace, and a [`Span`]
+//! continues the trace.
 //!
 //! ```
 //! use unanimo_trace::{Span, SpanKind, TraceContext};
@@ -12,8 +13,9 @@
 //! assert_eq!(passed_on, span.context());
 //! ```
 //!
-//! With the feature `otlp` spans are recorded by OpenTelemetry's global tracer provider, and [`Span::current`] also finds the spans of
-//! other libraries. Without the feature or a provider nothing is recorded, and the context is propagated unchanged.
+//! With the feature `otlp` spans are recorded by OpenTelemetry's global tracer provider, and
+//! [`Span::current`] also finds the spans of other libraries. Without the feature or a provider nothing is
+//! recorded, and the context is propagated unchanged.
 //!
 //! Attributes are ids and names, never payloads, keys or other content of callers.
 
@@ -38,8 +40,8 @@ pub use recording::Span;
 pub use span_kind::SpanKind;
 
 impl Span {
-    /// The span of a call's handler. If the caller has sent no context, there is no span: otherwise each such call would begin a new
-    /// trace.
+    /// The span of a call's handler. If the caller has sent no context, there is no span: otherwise each such
+    /// call would begin a new trace.
     #[must_use]
     pub fn answering(
         caller: Option<TraceContext>,
@@ -52,7 +54,8 @@ impl Span {
         }
     }
 
-    /// As [`scope`](Self::scope), for a boxed future. If this span belongs to no trace, returns the future unchanged.
+    /// As [`scope`](Self::scope), for a boxed future. If this span belongs to no trace, returns the future
+    /// unchanged.
     pub fn scope_boxed<T: 'static>(
         &self,
         future: Pin<Box<dyn Future<Output = T> + Send>>,

@@ -26,7 +26,8 @@ impl Span {
         Self(caller)
     }
 
-    /// Returns this span. With the feature `otlp` it starts a child, or a new trace if this span belongs to no trace.
+    /// Returns this span. With the feature `otlp` it starts a child, or a new trace if this span belongs to
+    /// no trace.
     #[must_use]
     pub fn child(
         &self,

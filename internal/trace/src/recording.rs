@@ -44,8 +44,9 @@ impl Span {
         let mut span = builder.start_with_context(&global::tracer(TRACER), parent);
         let of_parent = parent.span().span_context().clone();
         if !span.span_context().is_valid() || *span.span_context() == of_parent {
-            // There is no tracer provider. The result keeps the parent's context but not the parent's span, because another library may
-            // record that span, and the child's attributes must not be added to it.
+            // There is no tracer provider. The result keeps the parent's context but not the parent's span,
+            // because another library may record that span, and the child's attributes must not be added to
+            // it.
             return Self(parent.with_remote_span_context(of_parent));
         }
         if span.is_recording() {

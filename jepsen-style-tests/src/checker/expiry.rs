@@ -9,8 +9,9 @@ const SLACK_MS: u64 = 1_000;
 
 /// Checks that an `Expired` answer, given no later than `at` (Unix milliseconds), did not come too early.
 ///
-/// The retention window of a finished transaction starts at the timestamp in its id, whichever node generated the id. Comparing with real
-/// time is sound, because cluster time does not run ahead of it while at most one clock is wrong.
+/// The retention window of a finished transaction starts at the timestamp in its id, whichever node generated
+/// the id. Comparing with real time is sound, because cluster time does not run ahead of it while at most one
+/// clock is wrong.
 pub(super) fn judge(
     tx: Tx,
     source: &str,

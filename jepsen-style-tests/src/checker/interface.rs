@@ -46,7 +46,8 @@ pub struct Findings {
     pub violations: Vec<Violation>,
     /// Missing evidence.
     pub missing: Vec<String>,
-    /// Counts of the checked evidence and of the violations of each kind. They reveal a checker that passed without checking anything.
+    /// Counts of the checked evidence and of the violations of each kind. They reveal a checker that passed
+    /// without checking anything.
     pub counted: BTreeMap<String, u64>,
 }
 
@@ -69,8 +70,8 @@ pub trait Checker: Send + Sync {
     /// The invariants it covers, in one line: "V1: …".
     fn checks(&self) -> &'static str;
 
-    /// Whether the run contains anything to check: the `keys` checker, for example, needs idempotency keys or retries. If
-    /// a checker applies and finds no evidence, its verdict is unknown.
+    /// Whether the run contains anything to check: the `keys` checker, for example, needs idempotency keys or
+    /// retries. If a checker applies and finds no evidence, its verdict is unknown.
     fn applies(&self, case: &Case<'_>) -> bool {
         let _ = case;
         true

@@ -13,14 +13,16 @@
 //! | `error` | It made a disk call fail. | The response must be `Exited`. |
 //! | `rollback` | It rolled back prepared transactions by hand. | The response must be `Settled`, and the evidence must name the lost promises. |
 //!
-//! The [`Response`](crate::nemesis::Response) of the process is part of a fault's evidence. If the response is missing, the verdict is
-//! unknown; for a `rollback` fault it is invalid. While a participant runs with an old or empty data folder, it may refuse commits whose
-//! prepare it has lost.
+//! The [`Response`](crate::nemesis::Response) of the process is part of a fault's evidence. If the response
+//! is missing, the verdict is unknown; for a `rollback` fault it is invalid. While a participant runs with an
+//! old or empty data folder, it may refuse commits whose prepare it has lost.
 //!
-//! A fault's description names the affected processes, such as `c1` or `p2`. A process fault such as `kill`, `pause` or `power` excuses
-//! less time in doubt if it names its processes than if it does not (see `in_doubt`).
+//! A fault's description names the affected processes, such as `c1` or `p2`. A process fault such as `kill`,
+//! `pause` or `power` excuses less time in doubt if it names its processes than if it does not (see
+//! `in_doubt`).
 //!
-//! A fault's evidence may quote the log line of a panic that the fault caused. Each such quote excuses one occurrence of that panic.
+//! A fault's evidence may quote the log line of a panic that the fault caused. Each such quote excuses one
+//! occurrence of that panic.
 
 mod effects;
 mod expiry;

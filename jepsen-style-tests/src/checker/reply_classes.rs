@@ -7,7 +7,8 @@ use crate::late::{LateAnswers, Reaction};
 pub(super) enum ReplyClass {
     /// The reply repeats the known result.
     Same,
-    /// The participant prepared an aborted branch again, because a crash lost its tombstone. This is safe: an inquiry will end the branch.
+    /// The participant prepared an aborted branch again, because a crash lost its tombstone. This is safe: an
+    /// inquiry will end the branch.
     NewPromise,
     /// The participant or coordinator refused the message.
     Refused,

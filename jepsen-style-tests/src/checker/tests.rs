@@ -1,4 +1,5 @@
-//! Properties of all checkers: none panics, none passes with missing evidence, and a consistent run passes all of them.
+//! Properties of all checkers: none panics, none passes with missing evidence, and a consistent run passes
+//! all of them.
 
 use proptest::collection::{btree_map, vec};
 use proptest::option;

@@ -21,7 +21,8 @@ pub(super) struct Transaction<'a> {
     pub(super) attempts: Vec<Attempt<'a>>,
     /// Queries and abort requests.
     pub(super) questions: Vec<Attempt<'a>>,
-    /// All observations of its decision: first the answers to clients, in history order, then those from the evidence.
+    /// All observations of its decision: first the answers to clients, in history order, then those from the
+    /// evidence.
     pub(super) observations: Vec<Observation<'a>>,
 }
 
@@ -81,8 +82,8 @@ impl<'a> Attempt<'a> {
         aborted || event.error.as_deref().is_some_and(|error| error.contains(LOCKED))
     }
 
-    /// Whether a second node refused the operation after the first node had not answered. The outcome of the first call is
-    /// unknown, but the cluster was reachable.
+    /// Whether a second node refused the operation after the first node had not answered. The outcome of the
+    /// first call is unknown, but the cluster was reachable.
     pub(super) fn refused_later(&self) -> bool {
         let error = self.completed.and_then(|event| event.error.as_deref());
         error.is_some_and(|error| error.contains(REFUSED_LATER))
@@ -195,7 +196,8 @@ impl<'a> Transaction<'a> {
         self.observations = observations;
     }
 
-    /// The likely outcome. Contradictory observations count as a commit; `agreement` reports the contradiction.
+    /// The likely outcome. Contradictory observations count as a commit; `agreement` reports the
+    /// contradiction.
     pub(super) fn outcome(&self) -> LikelyOutcome {
         let saw = |decision| {
             self.observations
@@ -241,8 +243,9 @@ impl<'a> Transaction<'a> {
 
     /// The operations whose answers are about this transaction.
     ///
-    /// If a client reuses an id for a different request, the answer means only that this second request can never commit. It does not
-    /// apply to the request that owns the id. The owner is the request that was reported as committed.
+    /// If a client reuses an id for a different request, the answer means only that this second request can
+    /// never commit. It does not apply to the request that owns the id. The owner is the request that was
+    /// reported as committed.
     pub(super) fn operations(&self) -> Vec<Attempt<'a>> {
         let owners = match self.requests() {
             one if one.len() <= 1 => one,
@@ -267,8 +270,8 @@ impl<'a> Transaction<'a> {
         self.requests().into_iter().filter(committed).collect()
     }
 
-    /// The members of the transaction's request. If several requests share the id, uses the one reported as committed. None unless that
-    /// leaves exactly one request.
+    /// The members of the transaction's request. If several requests share the id, uses the one reported as
+    /// committed. None unless that leaves exactly one request.
     pub(super) fn members(&self) -> Option<BTreeSet<&'a str>> {
         let requests = match self.requests() {
             one if one.len() <= 1 => one,

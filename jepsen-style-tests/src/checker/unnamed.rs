@@ -1,8 +1,9 @@
 //! Finds the request behind each effect whose transaction id is not in the history.
 //!
-//! A client that submits under an idempotency key learns the transaction's id only from the answer. If no answer arrives, the transaction's
-//! effects therefore carry an id that the history does not contain. Within its retention a key stands for one transaction, so it explains
-//! at most one such id, and none if an answer reported the key's id. A refused request explains no id.
+//! A client that submits under an idempotency key learns the transaction's id only from the answer. If no
+//! answer arrives, the transaction's effects therefore carry an id that the history does not contain. Within
+//! its retention a key stands for one transaction, so it explains at most one such id, and none if an answer
+//! reported the key's id. A refused request explains no id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,11 +19,13 @@ const MAX_RUN_MS: u64 = 12 * 3_600_000;
 pub(super) struct UnnamedEffects<'a> {
     /// Ids that no request explains, with the participants that have their effects.
     pub(super) unexplained: BTreeMap<Tx, BTreeSet<&'a str>>,
-    /// The unexplained ids whose effects match a request under an idempotency key, each with the matching keys.
+    /// The unexplained ids whose effects match a request under an idempotency key, each with the matching
+    /// keys.
     pub(super) matching_keys: BTreeMap<Tx, BTreeSet<&'a str>>,
     /// Number of explained ids.
     pub(super) accounted: u64,
-    /// Number of ids that cannot be judged: only an expired key could explain them, and the retention is unknown.
+    /// Number of ids that cannot be judged: only an expired key could explain them, and the retention is
+    /// unknown.
     pub(super) undetermined: u64,
 }
 
@@ -63,7 +66,8 @@ impl<'a> UnnamedEffects<'a> {
             accounted,
             undetermined: 0,
         };
-        // The ids that are certainly unexplained. If the retention is unknown, assumes that every key expires immediately.
+        // The ids that are certainly unexplained. If the retention is unknown, assumes that every key expires
+        // immediately.
         let never_explained = match window {
             Some(_) => left.clone(),
             None => match_ids_to_keys(&unknown, &keys, 0).0,
@@ -129,7 +133,8 @@ fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
     }
 }
 
-/// Computes a maximum matching of ids to keys that can explain them. Returns the unmatched ids, and the number of matched ones.
+/// Computes a maximum matching of ids to keys that can explain them. Returns the unmatched ids, and the
+/// number of matched ones.
 fn match_ids_to_keys(
     unknown: &BTreeMap<Tx, Effects<'_>>,
     keys: &[(Option<&str>, Key<'_>)],
@@ -187,7 +192,8 @@ struct Matching {
 }
 
 impl Matching {
-    /// Assigns a slot to an id, by a shortest augmenting path: earlier ids keep a slot, though perhaps a different slot.
+    /// Assigns a slot to an id, by a shortest augmenting path: earlier ids keep a slot, though perhaps a
+    /// different slot.
     fn assign(&mut self, newcomer: usize) -> bool {
         let mut came_from: BTreeMap<usize, usize> = BTreeMap::new();
         let mut waiting = std::collections::VecDeque::from([newcomer]);

@@ -13,7 +13,8 @@ use super::{Addresses, CLUSTER, Member, Product};
 pub struct Settings {
     /// The retention of transactions, in whole seconds.
     pub retention: Option<Duration>,
-    /// The database product of p1, p2 and so on. The remaining participants keep their cells in their data folders.
+    /// The database product of p1, p2 and so on. The remaining participants keep their cells in their data
+    /// folders.
     pub databases: Vec<Product>,
     /// Whether each participant with a database runs as two processes, without a data folder.
     pub without_folders: bool,
@@ -33,8 +34,8 @@ impl Settings {
 
 /// The configuration of a node that forms a new cluster or joins one.
 ///
-/// Snapshots are frequent and few log entries are kept, so that every run has snapshots for faults to damage, and a node that was down has
-/// to catch up from a snapshot.
+/// Snapshots are frequent and few log entries are kept, so that every run has snapshots for faults to damage,
+/// and a node that was down has to catch up from a snapshot.
 pub(super) fn coordinator_config<'a>(
     node: u64,
     join: bool,
@@ -66,7 +67,8 @@ pub(super) fn coordinator_config<'a>(
     }
 }
 
-/// The command-line arguments of a participant process. `address` is the advertised address, which may differ from `listen`.
+/// The command-line arguments of a participant process. `address` is the advertised address, which may differ
+/// from `listen`.
 pub(super) fn participant_arguments(
     member: Member,
     (listen, address): (&str, &str),

@@ -9,7 +9,7 @@ use tonic::transport::Channel;
 use unanimo_client::{Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::ParticipantId;
 use unanimo_harness::{Certificates, CertificatesError};
-use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
+use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::{Layout, Member};
 
@@ -91,7 +91,8 @@ impl Connections {
     pub fn channel(&self, caller: &Caller, member: Member, address: &str) -> Result<Channel, BadAddress> {
         let connector = self.connector(caller, address)?;
         match member {
-            // With TLS, `channel` accepts only node certificates, so a participant needs a channel that expects its name.
+            // With TLS, `channel` accepts only node certificates, so a participant needs a channel that
+            // expects its name.
             Member::Participant(_) if self.certified.is_some() => {
                 let name = member.to_string().parse::<ParticipantId>();
                 let name = name.map_err(|error| BadAddress::unusable(address, error))?;

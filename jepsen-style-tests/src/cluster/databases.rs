@@ -16,7 +16,8 @@ impl Cluster {
         self.databases.get(&member)
     }
 
-    /// Runs `act` on a participant's database server, inside that participant's network. Blocks, and needs a multi-threaded runtime.
+    /// Runs `act` on a participant's database server, inside that participant's network. Blocks, and needs a
+    /// multi-threaded runtime.
     pub fn at_database<T: Send>(
         &mut self,
         member: Member,
@@ -34,7 +35,8 @@ impl Cluster {
         acted.map_err(|source| ClusterError::Database { member, source })
     }
 
-    /// Creates a new database user for the next start of a participant. Returns the name of the previous user, which still exists.
+    /// Creates a new database user for the next start of a participant. Returns the name of the previous
+    /// user, which still exists.
     pub fn rotate_user(&mut self, member: Member) -> Result<String, ClusterError> {
         let earlier = self.at_database(member, |database| {
             let earlier = database.user();

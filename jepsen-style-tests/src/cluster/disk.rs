@@ -13,7 +13,8 @@ const PREFIX: &str = "jepsen-";
 /// The sysfs attribute that holds the path of a loop device's image file.
 const BACKING_FILE: &str = "loop/backing_file";
 
-/// A private file system: an ext4 image, mounted through a loop device. It is unmounted on drop; the image remains.
+/// A private file system: an ext4 image, mounted through a loop device. It is unmounted on drop; the image
+/// remains.
 #[derive(Debug)]
 pub struct Disk {
     image: PathBuf,

@@ -12,8 +12,9 @@ use super::{Cluster, ClusterError, Member};
 const POLL_INTERVAL: Duration = Duration::from_millis(30);
 
 impl Cluster {
-    /// Waits until the cluster tolerates the next fault: every process serves, all nodes follow one leader and have applied its
-    /// log up to the time of this call, and every participant is registered. Fails if a process exits unexpectedly.
+    /// Waits until the cluster tolerates the next fault: every process serves, all nodes follow one leader
+    /// and have applied its log up to the time of this call, and every participant is registered. Fails if a
+    /// process exits unexpectedly.
     pub async fn wait_until_healthy(&mut self, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
         let mut target_index = None;
@@ -35,8 +36,8 @@ impl Cluster {
         }
     }
 
-    /// As [`wait_until_healthy`](Self::wait_until_healthy), after a fault that may cause this process to exit, possibly with a
-    /// delay. Restarts the process after an exit, and returns the exit status.
+    /// As [`wait_until_healthy`](Self::wait_until_healthy), after a fault that may cause this process to
+    /// exit, possibly with a delay. Restarts the process after an exit, and returns the exit status.
     pub async fn wait_until_healthy_except(
         &mut self,
         member: Member,
@@ -55,8 +56,8 @@ impl Cluster {
         Ok(Some(status))
     }
 
-    /// The first health condition that does not hold, if any. `target_index` caches the leader's last log index from the first call
-    /// that found one.
+    /// The first health condition that does not hold, if any. `target_index` caches the leader's last log
+    /// index from the first call that found one.
     async fn unmet_condition(&self, target_index: &mut Option<u64>) -> Option<String> {
         let nodes = self.layout().nodes();
         let asked = nodes.map(|node| async move { (node, self.status(node).await) });

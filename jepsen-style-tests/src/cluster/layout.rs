@@ -17,7 +17,8 @@ pub struct Layout {
     pub coordinators: u64,
     /// Participants, named p1 and so on.
     pub participants: u64,
-    /// Number of replaced nodes. Each replacement removes the oldest node and adds one with the next unused id; ids are never reused.
+    /// Number of replaced nodes. Each replacement removes the oldest node and adds one with the next unused
+    /// id; ids are never reused.
     #[serde(default)]
     pub replaced: u64,
 }

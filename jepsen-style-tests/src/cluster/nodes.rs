@@ -12,8 +12,8 @@ use super::{Caller, Cluster, ClusterError, ConnectionsError, Member};
 
 /// Timeout of a node's start.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
-/// Timeout of a graceful shutdown. A node waits a few seconds for transactions that are still collecting votes, for a new leader to take
-/// over, and for its tasks.
+/// Timeout of a graceful shutdown. A node waits a few seconds for transactions that are still collecting
+/// votes, for a new leader to take over, and for its tasks.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a membership change. The last attempt may additionally take an operator's full timeout.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -23,8 +23,9 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(180);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(180);
 
 impl Cluster {
-    /// Adds a node under a new id, as an operator does, and waits until it is a voter. [`remove_oldest`](Self::remove_oldest)
-    /// has to follow, because the cluster has one node more than its layout.
+    /// Adds a node under a new id, as an operator does, and waits until it is a voter.
+    /// [`remove_oldest`](Self::remove_oldest) has to follow, because the cluster has one node more than its
+    /// layout.
     pub async fn add_node(&mut self) -> Result<u64, ClusterError> {
         let node = self.layout.replaced + self.layout.coordinators + 1;
         let member = Member::Coordinator(node);
@@ -50,8 +51,8 @@ impl Cluster {
         Ok(node)
     }
 
-    /// Removes the oldest node permanently, after another was added, and stops its process. Returns its id and exit status.
-    /// Clients receive the new addresses immediately, participants at their next start.
+    /// Removes the oldest node permanently, after another was added, and stops its process. Returns its id
+    /// and exit status. Clients receive the new addresses immediately, participants at their next start.
     pub async fn remove_oldest(&mut self) -> Result<(u64, ExitStatus), ClusterError> {
         let node = self.layout.replaced + 1;
         let member = Member::Coordinator(node);
@@ -76,8 +77,8 @@ impl Cluster {
         Operator::over(connector.as_ref(), address)
     }
 
-    /// Retries a membership change until the leader's status shows it. A real operator also has to retry after a leader change, or
-    /// while the new node catches up.
+    /// Retries a membership change until the leader's status shows it. A real operator also has to retry
+    /// after a leader change, or while the new node catches up.
     async fn retry_membership_change<F>(
         &self,
         node: u64,
@@ -117,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Transfers leadership to another node, as an operator does, and waits until that node is the leader. Retries if the command is lost
-    /// and the leader does not change.
+    /// Transfers leadership to another node, as an operator does, and waits until that node is the leader.
+    /// Retries if the command is lost and the leader does not change.
     pub async fn transfer_leader(&self, to: u64) -> Result<GetStatusReply, ClusterError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         loop {
@@ -161,8 +162,8 @@ impl Cluster {
         Ok(ended)
     }
 
-    /// Waits until a newly started node reports `waiting_to_form`. If the cluster adds the node earlier, the node concludes that it has
-    /// lost its disk, and exits.
+    /// Waits until a newly started node reports `waiting_to_form`. If the cluster adds the node earlier, the
+    /// node concludes that it has lost its disk, and exits.
     async fn wait_until_new(&self, node: u64, within: Duration) -> Result<(), ClusterError> {
         let deadline = Instant::now() + within;
         while !self

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions};
 use unanimo_core::ClusterId;
 use unanimo_harness::{Certificates, Processes, Program, StartOptions, coordinator_arguments};
-use unanimo_proto::transport::BadAddress;
+use unanimo_transport::BadAddress;
 
 use super::config::{Settings, coordinator_config, participant_arguments};
 use super::database::start_databases;
@@ -23,8 +23,10 @@ use super::{
 use crate::network::Network;
 use crate::random::Seed;
 
-/// The processes of a run. Dropping the cluster kills them, waits for their exit, unmounts their disks and removes their network.
-// Field order is drop order: the processes have to exit before their disks are unmounted and their network is removed.
+/// The processes of a run. Dropping the cluster kills them, waits for their exit, unmounts their disks and
+/// removes their network.
+// Field order is drop order: the processes have to exit before their disks are unmounted and their network is
+// removed.
 pub struct Cluster {
     pub(super) layout: Layout,
     pub(super) processes: Processes<Member>,
@@ -36,7 +38,8 @@ pub struct Cluster {
     pub(super) former: Vec<Member>,
     /// When the cause of the latest fault was removed.
     healed: Option<std::time::Instant>,
-    /// Processes whose exit a fault excuses. The excuse lasts for the rest of the run if the value is true, else until the next fault.
+    /// Processes whose exit a fault excuses. The excuse lasts for the rest of the run if the value is true,
+    /// else until the next fault.
     excused_exits: BTreeMap<Member, bool>,
     pub(super) executable: PathBuf,
     pub(super) settings: Settings,
@@ -49,7 +52,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all processes on the loopback interface, with their data in this folder. `executable` is this program.
+    /// Starts all processes on the loopback interface, with their data in this folder. `executable` is this
+    /// program.
     pub fn start(executable: &Path, folder: &Path, layout: Layout) -> Result<Self, ClusterError> {
         let (topology, addresses) =
             Topology::loopback(layout, Seed(0)).map_err(|source| ClusterError::Unusable {
@@ -59,8 +63,8 @@ impl Cluster {
         Self::start_at(topology, addresses, executable, folder, layout)
     }
 
-    /// Starts all processes on this network. With network namespaces, each also has its own disk if the machine supports it,
-    /// and is only reachable from [`Topology::clients_runtime`].
+    /// Starts all processes on this network. With network namespaces, each also has its own disk if the
+    /// machine supports it, and is only reachable from [`Topology::clients_runtime`].
     pub fn start_at(
         topology: Topology,
         addresses: Addresses,
@@ -202,7 +206,8 @@ impl Cluster {
         &self.addresses
     }
 
-    /// The listen addresses of the nodes. Processes outside the cluster need these, because the proxies refuse their connections.
+    /// The listen addresses of the nodes. Processes outside the cluster need these, because the proxies
+    /// refuse their connections.
     pub fn listen_addresses(&self) -> Vec<String> {
         let addresses = self.addresses.coordinators();
         addresses
@@ -264,8 +269,8 @@ impl Cluster {
         self.disks.get(&member)
     }
 
-    /// Deletes the disk images, which would otherwise accumulate over runs. Their space is released when the cluster is
-    /// dropped. Data in ordinary folders remains.
+    /// Deletes the disk images, which would otherwise accumulate over runs. Their space is released when the
+    /// cluster is dropped. Data in ordinary folders remains.
     pub fn discard_disks(&mut self) -> Result<(), ClusterError> {
         let of_databases = self.databases.values().filter_map(Database::disk);
         for disk in self.disks.values().chain(of_databases) {
@@ -330,7 +335,8 @@ impl Cluster {
         self.excused_exits.entry(member).or_insert(false);
     }
 
-    /// Excuses one exit of this process for the rest of the run, because it may read a damaged file long after the fault.
+    /// Excuses one exit of this process for the rest of the run, because it may read a damaged file long
+    /// after the fault.
     pub fn excuse_exit_at_any_time(&mut self, member: Member) {
         self.excused_exits.insert(member, true);
     }
@@ -340,8 +346,8 @@ impl Cluster {
         self.excused_exits.remove(&member).is_some()
     }
 
-    /// Restarts the processes that exited since the last fault. Returns each exit, and whether a fault excuses it; an unexcused exit is a
-    /// finding. Resets excuses that were limited to the last fault.
+    /// Restarts the processes that exited since the last fault. Returns each exit, and whether a fault
+    /// excuses it; an unexcused exit is a finding. Resets excuses that were limited to the last fault.
     pub fn restart_exited(&mut self) -> Result<Vec<(ClusterError, bool)>, ClusterError> {
         let mut found = Vec::new();
         for (member, status) in self.ended() {
@@ -366,7 +372,8 @@ impl Cluster {
         Ok(self.processes.terminate(member)?)
     }
 
-    /// Waits for the exit of a process that was terminated or is expected to fail. The process can then be restarted.
+    /// Waits for the exit of a process that was terminated or is expected to fail. The process can then be
+    /// restarted.
     pub async fn wait_for_exit(
         &mut self,
         member: Member,

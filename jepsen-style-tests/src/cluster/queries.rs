@@ -46,8 +46,9 @@ impl Cluster {
         self.ask(Member::Participant(participant), ask).await
     }
 
-    /// The offset of a process's clock from the harness's, in milliseconds, if the process answers. The result is a range, because the
-    /// process reads its clock at some point between the request and the reply.
+    /// The offset of a process's clock from the harness's, in milliseconds, if the process answers. The
+    /// result is a range, because the process reads its clock at some point between the request and the
+    /// reply.
     pub async fn clock_offset_ms(&self, member: Member) -> Option<RangeInclusive<i64>> {
         let asked = now_unix_ms()?;
         let reported = match member {
@@ -62,7 +63,8 @@ impl Cluster {
         )
     }
 
-    /// Opens a new connection for each query, because a reused one would hide that the process has stopped accepting connections.
+    /// Opens a new connection for each query, because a reused one would hide that the process has stopped
+    /// accepting connections.
     async fn ask<A, F>(&self, member: Member, ask: impl FnOnce(Channel) -> F) -> Option<A>
     where
         F: Future<Output = Result<tonic::Response<A>, tonic::Status>>,

@@ -1,5 +1,6 @@
-//! The second processes of participants without a data folder. Each serves the same participant as the first one, on the same
-//! host, with the journal in their common database. Process faults affect only the first processes.
+//! The second processes of participants without a data folder. Each serves the same participant as the first
+//! one, on the same host, with the journal in their common database. Process faults affect only the first
+//! processes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use unanimo_harness::Program;
-use unanimo_proto::transport::BadAddress;
+use unanimo_transport::BadAddress;
 
 use super::layout::SecondProcess;
 use super::queries::QUERY_TIMEOUT;
@@ -15,7 +16,8 @@ use super::{Caller, Cluster, ClusterError, Member};
 use crate::wire;
 use crate::wire::store_client::StoreClient;
 
-/// Port offset of the second process. On the loopback interface, the proxy of the first process has reserved this port.
+/// Port offset of the second process. On the loopback interface, the proxy of the first process has reserved
+/// this port.
 const NEXT_PORT: u16 = 2;
 
 impl Cluster {
@@ -32,8 +34,8 @@ impl Cluster {
             .collect()
     }
 
-    /// Starts the second process of a participant, if it has one, with its current arguments. If that process is still running, kills it
-    /// first.
+    /// Starts the second process of a participant, if it has one, with its current arguments. If that process
+    /// is still running, kills it first.
     pub fn start_second(&mut self, member: Member) -> Result<(), ClusterError> {
         if !self.has_shared_journal(member) {
             return Ok(());
@@ -64,7 +66,8 @@ impl Cluster {
         members.try_for_each(|member| self.start_second(member))
     }
 
-    /// Restarts the second processes that have ended. Each exit is an error, because process faults target only first processes.
+    /// Restarts the second processes that have ended. Each exit is an error, because process faults target
+    /// only first processes.
     pub(super) fn restart_exited_second_processes(&mut self) -> Result<Vec<ClusterError>, ClusterError> {
         let mut found = Vec::new();
         for (SecondProcess(member), status) in self.second_processes.exited() {

@@ -13,8 +13,9 @@ use crate::random::Seed;
 
 /// The network of the processes.
 pub enum Topology {
-    /// The loopback interface: each process has a port of its own behind a proxy at another port. Needs no privileges; supports link
-    /// faults, but not packet faults. Each proxy reserves its process's port during restarts.
+    /// The loopback interface: each process has a port of its own behind a proxy at another port. Needs no
+    /// privileges; supports link faults, but not packet faults. Each proxy reserves its process's port during
+    /// restarts.
     Loopback(Network),
     /// A network namespace for each process, and one for the clients. Needs root.
     Namespaces(Network),
@@ -84,7 +85,8 @@ impl Topology {
             let enter = network.make_namespace_hook(Host::Clients)?;
             builder.on_thread_start(move || {
                 if let Err(error) = enter() {
-                    // A thread outside the namespace cannot connect, so the run fails. This log line has the cause.
+                    // A thread outside the namespace cannot connect, so the run fails. This log line has the
+                    // cause.
                     tracing::error!(%error, "a client thread cannot enter its network namespace");
                 }
             });

@@ -16,7 +16,8 @@ const PAGE: usize = 1000;
 
 /// Stops every process and reads its files: journals, recorded decisions and logs.
 ///
-/// Has to be called last, because no process runs afterwards. Unreadable files are recorded as missing evidence.
+/// Has to be called last, because no process runs afterwards. Unreadable files are recorded as missing
+/// evidence.
 pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
     for member in cluster.layout().members() {
         if let Err(error) = cluster.kill(member) {

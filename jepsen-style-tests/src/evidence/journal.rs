@@ -47,8 +47,9 @@ pub(crate) fn read(folder: &Path, found: &mut ParticipantEvidence) -> Result<(),
     Ok(())
 }
 
-/// Adds the journal records of a participant without a data folder, which its processes copy to the reply log. Only a transaction's first
-/// prepare record counts, because another process may log the same prepare after the branch has ended.
+/// Adds the journal records of a participant without a data folder, which its processes copy to the reply
+/// log. Only a transaction's first prepare record counts, because another process may log the same prepare
+/// after the branch has ended.
 pub(super) fn add_logged_records(records: Vec<Record>, found: &mut ParticipantEvidence) {
     found.journal_whole = true;
     for record in records {

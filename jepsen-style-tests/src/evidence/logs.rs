@@ -21,8 +21,8 @@ const ALARMS: [&str; 4] = [
 ];
 /// The messages that a participant logs when its database has lost a promise.
 const LOST: [&str; 2] = ["has neither the prepared", "the server has lost a promise"];
-/// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a log may have millions. The
-/// first line about each lost promise is reported beyond this limit.
+/// Maximum number of reported lines of each kind and process. A single unexpected line fails the run, and a
+/// log may have millions. The first line about each lost promise is reported beyond this limit.
 const MAX_LINES: usize = 100;
 /// Maximum length of a reported line, in characters.
 const WIDTH: usize = 500;
@@ -56,7 +56,8 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
         if LOST.iter().any(|message| text.contains(message)) {
             let (line, known) = (log_line(), named.len());
             named.extend(Tx::all_in(&line.line));
-            // Each transaction's first line is exempt from the limit, because the checker expects a report of every planned loss.
+            // Each transaction's first line is exempt from the limit, because the checker expects a report of
+            // every planned loss.
             if lost < MAX_LINES || named.len() > known {
                 lost += 1;
                 evidence.lost_promises.push(line);

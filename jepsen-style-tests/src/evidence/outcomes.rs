@@ -16,18 +16,19 @@ use crate::history::{Answer, Tx};
 
 /// Concurrent queries to each node.
 const CONCURRENT: usize = 32;
-/// Timeout of each of two phases: first all nodes answer all queries, then lagging followers catch up with the leader's log.
+/// Timeout of each of two phases: first all nodes answer all queries, then lagging followers catch up with
+/// the leader's log.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Marks a forwarded call. A node answers such a call itself, instead of forwarding it to the leader.
 const FORWARDED: &str = "unanimo-forwarded";
 /// The metadata entry that names the original client of a forwarded call by the URI in its certificate.
 const CALLER: (&str, &str) = ("unanimo-caller", "spiffe://jepsen/client/clients");
 
-/// Queries every node for its local outcomes, without forwarding to the leader. Returns the outcomes, and the errors of
-/// nodes that could not be queried.
+/// Queries every node for its local outcomes, without forwarding to the leader. Returns the outcomes, and the
+/// errors of nodes that could not be queried.
 ///
-/// Followers learn decisions slightly later than the leader, so a decision that only some nodes have is polled until the
-/// timeout.
+/// Followers learn decisions slightly later than the leader, so a decision that only some nodes have is
+/// polled until the timeout.
 pub(super) async fn of_nodes(
     cluster: &Cluster,
     asked: &BTreeSet<Tx>,
@@ -66,7 +67,8 @@ pub(super) async fn of_nodes(
     }
 }
 
-/// The outcomes of one node. If any query is still unanswered at the deadline, fails and skips the remaining queries.
+/// The outcomes of one node. If any query is still unanswered at the deadline, fails and skips the remaining
+/// queries.
 async fn of_node(
     cluster: &Cluster,
     node: u64,

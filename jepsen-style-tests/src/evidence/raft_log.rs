@@ -60,8 +60,8 @@ impl NodeLog {
             Record::Vote(vote) => self.save(vote),
             Record::Committed(id) => {
                 self.committed = self.committed.max(id.index);
-                // After a snapshot, a Committed record may precede the entries that it covers. The record alone therefore does not prove
-                // that this log had those entries.
+                // After a snapshot, a Committed record may precede the entries that it covers. The record
+                // alone therefore does not prove that this log had those entries.
                 if self
                     .entries
                     .get(&id.index)
@@ -135,9 +135,11 @@ impl NodeLog {
         }
     }
 
-    /// Checks the vote and committed position that a truncation or purge record carries over from the records it removes.
+    /// Checks the vote and committed position that a truncation or purge record carries over from the records
+    /// it removes.
     ///
-    /// Truncation also removes later votes, so the carried vote may be newer than the last one that remains in the log.
+    /// Truncation also removes later votes, so the carried vote may be newer than the last one that remains
+    /// in the log.
     fn carry(&mut self, vote: Option<Vote>, committed: Option<LogId>) {
         let terms = [&self.vote, &vote].map(|vote| vote.as_ref().map_or(0, |vote| vote.term));
         if terms[1] < terms[0] {
@@ -401,7 +403,8 @@ mod tests {
         let right = log(before().into_iter().chain([committed(2), cut(3, 2)]));
         assert_eq!(right.found.repeated, Vec::<String>::new());
         assert_eq!(right.found.committed_cut, Vec::<String>::new());
-        // Entry 9 is recorded as committed ahead of the snapshot that covers it, so this truncation is legitimate.
+        // Entry 9 is recorded as committed ahead of the snapshot that covers it, so this truncation is
+        // legitimate.
         let snapshot = log(before().into_iter().chain([committed(9), cut(2, 1)]));
         assert_eq!(snapshot.found.committed_cut, Vec::<String>::new());
         let older = log(before().into_iter().chain([cut(1, 2)]));

@@ -18,9 +18,11 @@ impl Tx {
     }
 }
 
-/// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this text.
+/// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this
+/// text.
 pub(crate) const CLIENT_CANCELLED: &str = "the client went away";
-/// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored histories contain this text.
+/// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored
+/// histories contain this text.
 pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
 
 /// One line of a history.
@@ -37,8 +39,8 @@ pub struct Event {
     pub kind: Kind,
     /// The operation. A completion repeats it with the values read.
     pub call: Call,
-    /// The answer. Always present for `ok`. Present for `fail` if the transaction was aborted, or if it committed although the client sent
-    /// no Commit.
+    /// The answer. Always present for `ok`. Present for `fail` if the transaction was aborted, or if it
+    /// committed although the client sent no Commit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answer: Option<Answer>,
     /// Why the operation failed, or why its outcome is unknown.

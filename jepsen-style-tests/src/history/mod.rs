@@ -1,8 +1,10 @@
-//! The history: the clients' operations and their answers. It is the only record of which outcomes clients received.
+//! The history: the clients' operations and their answers. It is the only record of which outcomes clients
+//! received.
 //!
-//! Each operation has one line for its invocation and one for its completion. `ok`: it took effect, with this answer. `fail`:
-//! it had no effect and never will. `info`: the outcome is unknown, as for an operation without a completion. Times are from the harness's
-//! monotonic clock, so an operation that completed before another was invoked precedes it.
+//! Each operation has one line for its invocation and one for its completion. `ok`: it took effect, with this
+//! answer. `fail`: it had no effect and never will. `info`: the outcome is unknown, as for an operation
+//! without a completion. Times are from the harness's monotonic clock, so an operation that completed before
+//! another was invoked precedes it.
 
 mod event;
 mod recorder;

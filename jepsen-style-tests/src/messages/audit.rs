@@ -15,7 +15,8 @@ use super::world::World;
 
 /// Timeout for the arrival of all messages.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(300);
-/// The audit starts after this time without a message in transit. Brokers redeliver a killed process's messages after five seconds.
+/// The audit starts after this time without a message in transit. Brokers redeliver a killed process's
+/// messages after five seconds.
 const QUIET: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -50,8 +51,8 @@ pub(super) struct Audit {
 }
 
 impl World {
-    /// Waits until all messages have arrived, and judges their effects. `confirmed` is the number of commits that were confirmed to the
-    /// load generator.
+    /// Waits until all messages have arrived, and judges their effects. `confirmed` is the number of commits
+    /// that were confirmed to the load generator.
     pub(super) async fn audit(&mut self, confirmed: u64) -> Result<Audit, BoxError> {
         let mut shop = AnyConnection::open(&self.setup.shop.database).await?;
         self.wait_until_quiet(&mut shop).await?;
@@ -90,7 +91,8 @@ impl World {
         })
     }
 
-    /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports the missing effects.
+    /// Waits until all messages have taken effect. A timeout is not an error, because the audit reports the
+    /// missing effects.
     async fn wait_until_quiet(&mut self, shop: &mut AnyConnection) -> Result<(), BoxError> {
         retry_dead_letters(&self.setup.shop.database).await?;
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
@@ -116,14 +118,16 @@ async fn is_quiet(shop: &mut AnyConnection) -> Result<bool, BoxError> {
         && shop.count_prepared().await? == 0)
 }
 
-/// Retries the dead letters, as an operator does after an outage. The backoff after a seventh failure is seven minutes, so without this
-/// retry the audit would count the message and all later messages of its key as lost.
+/// Retries the dead letters, as an operator does after an outage. The backoff after a seventh failure is
+/// seven minutes, so without this retry the audit would count the message and all later messages of its key
+/// as lost.
 async fn retry_dead_letters(database: &str) -> Result<(), BoxError> {
     let letters = DeadLetters::new(AnyConnector::new(database).await?);
     for letter in letters.list(0, u16::MAX).await? {
         match letters.retry(letter.number).await {
             Err(DeadLetterError::Database(error)) => return Err(error),
-            // The consumer may have handled the message meanwhile. The audit reports the remaining dead letters.
+            // The consumer may have handled the message meanwhile. The audit reports the remaining dead
+            // letters.
             Ok(()) | Err(DeadLetterError::Unknown { .. }) => {}
         }
     }

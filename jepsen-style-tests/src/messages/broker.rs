@@ -59,8 +59,8 @@ pub(super) enum Broker {
 }
 
 impl Broker {
-    /// Starts a server in this folder, which must not exist, and returns its URL. Blocks. A broker that has no system package is installed
-    /// in the folder `programs`.
+    /// Starts a server in this folder, which must not exist, and returns its URL. Blocks. A broker that has
+    /// no system package is installed in the folder `programs`.
     pub(super) fn start(self, folder: &Path, programs: &Path) -> Result<(Server, String), ServerError> {
         Ok(match self {
             Self::Rabbitmq => {
@@ -99,7 +99,8 @@ impl Broker {
                 let connection = Connection::connect(url, ConnectionProperties::default()).await?;
                 let channel = connection.create_channel().await?;
                 let mut arguments = FieldTable::default();
-                // Without this argument two consumers would share the messages of a key, which breaks per-key ordering.
+                // Without this argument two consumers would share the messages of a key, which breaks per-key
+                // ordering.
                 arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
                 for topic in topics {
                     let (options, arguments) = (QueueDeclareOptions::durable(), arguments.clone());
@@ -159,8 +160,8 @@ pub(super) fn sqs_options(address: &str) -> SqsOptions {
     let mut options = SqsOptions::new(sqs::client(address));
     // The same redelivery timeout as for the other brokers, and shorter than the audit's quiet period.
     options.redeliver_after = Duration::from_secs(5);
-    // Kept small, because the visibility timeout of each prefetched message is extended every 1.7 s, and this server takes some
-    // milliseconds for each call.
+    // Kept small, because the visibility timeout of each prefetched message is extended every 1.7 s, and this
+    // server takes some milliseconds for each call.
     options.prefetch = 64;
     options
 }

@@ -1,7 +1,7 @@
 //! The consumers of the shop, and the operations of its transactions.
 //!
-//! To ship an order, a distributed transaction marks it in the inbox, updates the shop's and the stock's databases, and sends a shipment
-//! message. The shop then bills the shipment in an SQL transaction.
+//! To ship an order, a distributed transaction marks it in the inbox, updates the shop's and the stock's
+//! databases, and sends a shipment message. The shop then bills the shipment in an SQL transaction.
 
 use std::future::pending;
 use std::path::PathBuf;
@@ -93,7 +93,8 @@ pub(super) async fn ship<S: Sql>(sql: &mut S, ship: ShipOrder) -> Result<Vote, B
         kind: "OrderShipped",
         payload: payload.as_bytes(),
     };
-    // The send comes last, because it blocks other transactions that send under the same key until this one commits.
+    // The send comes last, because it blocks other transactions that send under the same key until this one
+    // commits.
     Outbox::new(SHIPMENTS).send(sql, event).await?;
     Ok(Vote::Yes)
 }

@@ -1,7 +1,7 @@
 //! Counts the deliveries of a broker, including those to processes that are killed.
 //!
-//! The inbox's marks cannot provide this count: they record a repeated delivery only if its transaction commits, and a distributed
-//! transaction aborts when its message is a duplicate.
+//! The inbox's marks cannot provide this count: they record a repeated delivery only if its transaction
+//! commits, and a distributed transaction aborts when its message is a duplicate.
 
 use std::collections::HashSet;
 use std::io;

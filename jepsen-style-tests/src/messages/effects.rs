@@ -34,8 +34,8 @@ struct KeyEffects {
     greatest: i64,
 }
 
-/// Judges the effects of one service. `sent` has the sequence number of each key's last message, counted from 1; `effects` has the key and
-/// the number of each effect, in the order of arrival.
+/// Judges the effects of one service. `sent` has the sequence number of each key's last message, counted from
+/// 1; `effects` has the key and the number of each effect, in the order of arrival.
 pub(super) fn compare(sent: &BTreeMap<String, i64>, effects: &[(String, i64)]) -> Violations {
     let mut found = Violations::default();
     let mut keys: HashMap<&str, KeyEffects> = HashMap::new();

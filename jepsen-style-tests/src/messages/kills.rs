@@ -60,8 +60,8 @@ impl fmt::Display for Victim {
 }
 
 impl World {
-    /// Kills one victim per interval until the deadline. Each round kills every kind of victim once. Waits for the last restart, and
-    /// returns the number of kills of each kind.
+    /// Kills one victim per interval until the deadline. Each round kills every kind of victim once. Waits
+    /// for the last restart, and returns the number of kills of each kind.
     pub(super) async fn kill_in_turn(
         &mut self,
         every: Duration,
@@ -122,7 +122,8 @@ impl World {
     }
 }
 
-/// Restarts a server in the background, because the restart may take longer than the time until the next kill.
+/// Restarts a server in the background, because the restart may take longer than the time until the next
+/// kill.
 fn restart_server(
     server: &SharedServer,
     downtime: Duration,

@@ -18,16 +18,18 @@ use crate::random::Seed;
 /// The number of different keys.
 pub(super) const KEYS: u64 = 64;
 
-/// The number of concurrent writers, and each writer's pause between transactions. Together they limit the load to 80 messages a second,
-/// which an unoptimised build can handle.
+/// The number of concurrent writers, and each writer's pause between transactions. Together they limit the
+/// load to 80 messages a second, which an unoptimised build can handle.
 const WRITERS: u64 = 4;
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Backpressure: writers pause above this number of messages in flight, because on a busy machine they outpace the consumers.
+/// Backpressure: writers pause above this number of messages in flight, because on a busy machine they
+/// outpace the consumers.
 const MAX_IN_FLIGHT: i64 = 1000;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Increments the counter of a key. The row is locked until the commit, so the numbers follow commit order without gaps.
+/// Increments the counter of a key. The row is locked until the commit, so the numbers follow commit order
+/// without gaps.
 const COUNT: [&str; 2] = [
     "update sent set number = number + 1 where order_key = $1",
     "update sent set number = number + 1 where order_key = ?",

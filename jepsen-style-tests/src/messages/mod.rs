@@ -1,8 +1,10 @@
-//! Tests that each message takes effect once in every service, in per-key order, while the processes that handle it are killed.
+//! Tests that each message takes effect once in every service, in per-key order, while the processes that
+//! handle it are killed.
 //!
-//! A load generator sends orders through the outbox of a shop. A relay publishes them, and a consumer handles each in a distributed
-//! transaction across two services, which sends the next message. A second consumer handles that message. Meanwhile the database, the
-//! broker, relays, consumers and leaders are killed in turn. The audit then compares the effects with the sent messages.
+//! A load generator sends orders through the outbox of a shop. A relay publishes them, and a consumer handles
+//! each in a distributed transaction across two services, which sends the next message. A second consumer
+//! handles that message. Meanwhile the database, the broker, relays, consumers and leaders are killed in
+//! turn. The audit then compares the effects with the sent messages.
 
 mod arguments;
 mod audit;

@@ -1,4 +1,5 @@
-//! A proxy in front of an in-memory broker. A kill would lose the messages, so a run cuts connections instead.
+//! A proxy in front of an in-memory broker. A kill would lose the messages, so a run cuts connections
+//! instead.
 
 #[allow(clippy::unwrap_used, dead_code)]
 #[path = "../../../messages/tests/brokers/network.rs"]

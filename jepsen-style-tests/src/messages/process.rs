@@ -21,7 +21,8 @@ use crate::cluster::CLUSTER;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Maximum branches in flight per process. PostgreSQL's `max_prepared_transactions` has to suffice for all processes.
+/// Maximum branches in flight per process. PostgreSQL's `max_prepared_transactions` has to suffice for all
+/// processes.
 const IN_FLIGHT: usize = 50;
 
 /// Arguments of a process, which the harness starts.
@@ -79,8 +80,9 @@ pub async fn run_process(arguments: &ProcessArguments) -> Result<(), BoxError> {
     }
 }
 
-/// Serves the participant of a service, with the operation that one of the two functions adds. On PostgreSQL its journal is in the
-/// service's database, and several processes serve it. XA needs a data folder, and so a single process.
+/// Serves the participant of a service, with the operation that one of the two functions adds. On PostgreSQL
+/// its journal is in the service's database, and several processes serve it. XA needs a data folder, and so a
+/// single process.
 async fn participate(
     setup: &Setup,
     role: Role,

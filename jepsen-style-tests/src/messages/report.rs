@@ -26,8 +26,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the run passed. A run without an inbox passes only if some effects are duplicated. That control shows that the inbox
-    /// prevents the duplicates in other runs.
+    /// Whether the run passed. A run without an inbox passes only if some effects are duplicated. That
+    /// control shows that the inbox prevents the duplicates in other runs.
     pub fn holds(&self) -> bool {
         let Audit {
             messages,

@@ -75,9 +75,11 @@ impl Server {
     }
 }
 
-/// Starts a database server for all services, in a folder that must not exist. Returns it with the URL of a database that exists. Blocks.
+/// Starts a database server for all services, in a folder that must not exist. Returns it with the URL of a
+/// database that exists. Blocks.
 pub(super) fn start_database(kind: DatabaseKind, folder: &Path) -> Result<(Server, String), ServerError> {
-    // Enough for the participants and consumers, plus connections of killed processes that the server has not closed yet.
+    // Enough for the participants and consumers, plus connections of killed processes that the server has not
+    // closed yet.
     let connections = "300";
     let flavor = match kind {
         DatabaseKind::Mariadb => Flavor::MariaDb,

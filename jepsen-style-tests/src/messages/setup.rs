@@ -22,7 +22,8 @@ pub(super) enum Role {
     /// One of the relays is active, and the other is its standby.
     Relay1,
     Relay2,
-    /// Both consumers read the same topics, and serve the participant of the shop. With XA only the first one serves it.
+    /// Both consumers read the same topics, and serve the participant of the shop. With XA only the first one
+    /// serves it.
     Consumer1,
     Consumer2,
     /// Serves the participant of the stock.

@@ -20,7 +20,8 @@ use crate::random::Seed;
 /// Timeout for all processes to start serving.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The retention of transactions. Short, so that the inbox has to recognise messages whose transactions the cluster has forgotten.
+/// The retention of transactions. Short, so that the inbox has to recognise messages whose transactions the
+/// cluster has forgotten.
 const RETENTION: Duration = Duration::from_secs(60);
 
 /// The name in the certificate of the consumers.
@@ -50,7 +51,8 @@ const SET_ASIDE: [&str; 2] = [
 ];
 
 /// The processes of a run. Dropping the value kills them, and waits for their exit.
-// Field order is drop order: the services exit before the servers that they use, and their ports are released last.
+// Field order is drop order: the services exit before the servers that they use, and their ports are released
+// last.
 pub(super) struct World {
     pub(super) setup: Setup,
     pub(super) processes: Processes<Role>,

@@ -18,8 +18,8 @@ use crate::{nemesis, workload};
 
 /// Duration of the faults in one run.
 const RUN_SECONDS: u64 = 12;
-/// Additional time for a run to start the cluster and finish open transactions. Generous, because with a bug that prevents restarts the run
-/// waits for several timeouts.
+/// Additional time for a run to start the cluster and finish open transactions. Generous, because with a bug
+/// that prevents restarts the run waits for several timeouts.
 const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
 const TEST_TIMEOUT: Duration = Duration::from_secs(240);
@@ -74,7 +74,8 @@ impl Detector {
         }
     }
 
-    /// Whether the detector runs real processes. If so, another attempt may find a bug that the first one missed.
+    /// Whether the detector runs real processes. If so, another attempt may find a bug that the first one
+    /// missed.
     pub(super) fn is_real(&self) -> bool {
         matches!(self, Self::Run { .. })
     }
@@ -259,7 +260,8 @@ fn judge(mutant: Option<Mutant>, result: &Value) -> DetectorOutcome {
     match result["verdict"].as_str() {
         Some("valid") => DetectorOutcome::Escaped,
         Some("invalid") if let Some(kinds) = conclusive_violations(result) => DetectorOutcome::Caught(kinds),
-        // A fault that left no evidence counts as a catch only for M30, the bug that is planted in the fault injection itself.
+        // A fault that left no evidence counts as a catch only for M30, the bug that is planted in the fault
+        // injection itself.
         _ if mutant == Some(Mutant::M30) && !missing.is_empty() => {
             DetectorOutcome::Caught(format!("faults_missing: {}", missing.join(", ")))
         }
@@ -286,8 +288,9 @@ const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-trivialit
 
 /// The violations of an invalid run; None if a problem of the harness may explain them.
 ///
-/// A harness failure may look like a violation. An unexpected exit is a failure of the product, so it does not void the run. But the
-/// exit makes other processes wait, so the findings of `LIVENESS_CHECKERS` count only if no fault had affected the exited process.
+/// A harness failure may look like a violation. An unexpected exit is a failure of the product, so it does
+/// not void the run. But the exit makes other processes wait, so the findings of `LIVENESS_CHECKERS` count
+/// only if no fault had affected the exited process.
 fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -402,7 +405,8 @@ mod tests {
     async fn a_timeout_kills_the_process_group() {
         let folder = tempfile::tempdir().unwrap();
         let mut within = Duration::from_secs(1);
-        // Retries with a doubled timeout until the shell has printed its child's id, which takes longer on a busy machine.
+        // Retries with a doubled timeout until the shell has printed its child's id, which takes longer on a
+        // busy machine.
         let left = loop {
             let mut command = Command::new("sh");
             command.args(["-c", "sleep 600 & echo $!; wait"]);

@@ -1,8 +1,9 @@
-//! Mutation testing with planted bugs; the result is the kill table. Needs the feature `mutants`, which includes all bugs in
-//! this program; each process activates at most one, chosen at its start.
+//! Mutation testing with planted bugs; the result is the kill table. Needs the feature `mutants`, which
+//! includes all bugs in this program; each process activates at most one, chosen at its start.
 //!
-//! A bug counts as found if it gives a run of real processes the verdict *invalid*, or fails a test that otherwise passes. The verdict
-//! *unknown* does not count. As a control, each run and test is first executed without a bug, and must find nothing.
+//! A bug counts as found if it gives a run of real processes the verdict *invalid*, or fails a test that
+//! otherwise passes. The verdict *unknown* does not count. As a control, each run and test is first executed
+//! without a bug, and must find nothing.
 
 mod detector;
 mod plan;
@@ -35,7 +36,8 @@ pub struct Campaign {
 ///
 /// # Errors
 ///
-/// Fails for an unknown name. Also fails for a mutant without detectors, because its campaign would pass without running anything.
+/// Fails for an unknown name. Also fails for a mutant without detectors, because its campaign would pass
+/// without running anything.
 pub fn chosen(names: &[String]) -> Result<Vec<Mutant>, String> {
     if names.is_empty() {
         return Ok(Mutant::ALL.to_vec());

@@ -4,7 +4,8 @@ use unanimo_core::mutants::Mutant;
 
 use super::detector::Detector;
 
-/// The detectors of a mutant, in order. The search ends when one detector finds the mutant, unless [`all_are_needed`].
+/// The detectors of a mutant, in order. The search ends when one detector finds the mutant, unless
+/// [`all_are_needed`].
 pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let bank = |nemesis| Detector::run("bank", nemesis);
     let register = |nemesis| Detector::run("register", nemesis);
@@ -13,7 +14,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let coordinator = |filter| Detector::test("unanimo-coordinator", "coordinator", filter);
     let raft = |filter| Detector::unit_tests("unanimo-coordinator", filter);
     match mutant {
-        // Needs many transactions: the participant has to crash after it sends the Yes and before the record is durable.
+        // Needs many transactions: the participant has to crash after it sends the Yes and before the record
+        // is durable.
         Mutant::M1 => vec![register("kill-participant"), register("power-loss")],
         Mutant::M2 => vec![
             bank("fsync-error"),
@@ -40,7 +42,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M16 => vec![transcripts("promise_of_an_earlier_generation")],
         Mutant::M17 => vec![bank("kill-participant")],
         Mutant::M18 => vec![bank("kill-leader")],
-        // Locks are missing only for the milliseconds until an inquiry is answered, so a run rarely detects the bug.
+        // Locks are missing only for the milliseconds until an inquiry is answered, so a run rarely detects
+        // the bug.
         Mutant::M19 => vec![Detector::test("unanimo-participant", "participant", "recovery::")],
         Mutant::M20 => vec![
             bank("bit-flip"),
@@ -51,7 +54,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
             Detector::run("keys", "kill-leader"),
             coordinator("concurrent_duplicates"),
         ],
-        // No run triggers this bug: it needs a No after a Yes, which only a participant that has lost its prepare would send.
+        // No run triggers this bug: it needs a No after a Yes, which only a participant that has lost its
+        // prepare would send.
         Mutant::M23 => vec![Detector::test("unanimo-core", "tally", "")],
         Mutant::M24 => vec![bank("pause-leader,kill-leader")],
         Mutant::M25 => vec![bank("old-copy-participant"), transcripts("registration")],
@@ -72,8 +76,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M32 => vec![raft("raft::tests::panic")],
         Mutant::M33 => vec![coordinator("whose_log_")],
         Mutant::M34 => vec![raft("raft::tests::stale_vote")],
-        // Runs do not notice this bug, because its only effect is that coordinators call a dead process until the participant registers
-        // again.
+        // Runs do not notice this bug, because its only effect is that coordinators call a dead process until
+        // the participant registers again.
         Mutant::M35 => vec![Detector::test("unanimo-core", "model", "")],
         // No run can find this bug, because no workload uses holds (reservations made before a transaction).
         Mutant::M36 => vec![Detector::test("unanimo-core", "holds", "")],
@@ -126,8 +130,8 @@ mod tests {
         entries.flat_map(|entry| sources(&entry)).collect()
     }
 
-    /// Whether any identifier in the sources, as `folder::file::name`, contains the filter. Checks all identifiers, not just function
-    /// names, because macros define some of the tests.
+    /// Whether any identifier in the sources, as `folder::file::name`, contains the filter. Checks all
+    /// identifiers, not just function names, because macros define some of the tests.
     fn selects(filter: &str, sources: &[PathBuf]) -> bool {
         sources.iter().any(|file| {
             let module = file.with_extension("").to_str().unwrap().replace('/', "::");

@@ -23,7 +23,8 @@ pub struct MutantRow {
     pub mutant: Option<String>,
     /// The behaviour that the mutant breaks.
     pub breaks: &'static str,
-    /// Whether this detector has to find the mutant, because no other detector covers the same part of the bug.
+    /// Whether this detector has to find the mutant, because no other detector covers the same part of the
+    /// bug.
     pub needed: bool,
     /// Whether runs of real processes have to find the mutant, so that a test does not count.
     pub runs_needed: bool,

@@ -10,8 +10,8 @@ const TURN_SECONDS: u64 = 6;
 
 /// A random choice of faults: as many as fit into `seconds`, in random order.
 ///
-/// Consecutive runs (all `workloads` with one seed, then all with the next) cycle through the faults, so that a few runs suffice to cover
-/// all of them. `workload` is the index of this run's workload.
+/// Consecutive runs (all `workloads` with one seed, then all with the next) cycle through the faults, so that
+/// a few runs suffice to cover all of them. `workload` is the index of this run's workload.
 pub fn draw(
     mut faults: Vec<Box<dyn Fault>>,
     seed: Seed,
@@ -21,7 +21,8 @@ pub fn draw(
     let all = faults.len();
     let count = usize::try_from(seconds / TURN_SECONDS).unwrap_or(usize::MAX);
     let count = count.clamp(1, all.max(1));
-    // A round is the number of runs needed to use every fault at least once. Each round shuffles the faults differently.
+    // A round is the number of runs needed to use every fault at least once. Each round shuffles the faults
+    // differently.
     let round = all.div_ceil(count).max(1) as u64;
     let run = seed
         .0

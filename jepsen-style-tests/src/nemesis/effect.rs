@@ -26,11 +26,13 @@ pub enum Response {
     Refused,
     /// The process refused to start, but its error does not name the damaged file.
     RefusedWithoutFile,
-    /// The process served with a damaged file, which is correct if it has rebuilt the file or never reads the damage.
+    /// The process served with a damaged file, which is correct if it has rebuilt the file or never reads the
+    /// damage.
     Served,
     /// The process exited after a disk error.
     Exited,
-    /// The participant set a lost promise aside, and acknowledged the Commit after an operator had settled the branch.
+    /// The participant set a lost promise aside, and acknowledged the Commit after an operator had settled
+    /// the branch.
     Settled,
     /// The participant refused to settle a lost promise, or refused the Commit afterwards.
     NotSettled,
@@ -53,7 +55,8 @@ impl Response {
         }
     }
 
-    /// Derives the response from a fault's description, because results written by earlier versions store only the description.
+    /// Derives the response from a fault's description, because results written by earlier versions store
+    /// only the description.
     pub(super) fn from_description(fault: &str, description: &str) -> Option<Self> {
         let phrases: &[(&str, Self)] = match fault {
             "bit-flip" | "truncate" => &[

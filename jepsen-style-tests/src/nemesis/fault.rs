@@ -11,8 +11,8 @@ use super::effect::{FaultEffect, Response};
 use crate::cluster::Cluster;
 use crate::late::LateAnswers;
 
-/// Timeout for a healthy cluster after a fault. Ample for a busy machine; the real limit on recovery time is enforced by
-/// `checker/liveness/availability.rs`.
+/// Timeout for a healthy cluster after a fault. Ample for a busy machine; the real limit on recovery time is
+/// enforced by `checker/liveness/availability.rs`.
 pub(super) const HEALTHY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// An injected fault.
@@ -22,21 +22,24 @@ pub struct InjectedFault {
     pub fault: String,
     /// Nanoseconds since the history began.
     pub begun_ns: u64,
-    /// When the fault took effect, which is after its targets were chosen. Absent in results of earlier versions.
+    /// When the fault took effect, which is after its targets were chosen. Absent in results of earlier
+    /// versions.
     #[serde(default)]
     pub in_force_ns: Option<u64>,
-    /// When its cause was removed: processes restarted or resumed, links restored. Recovery time starts here. Absent in results
-    /// of earlier versions.
+    /// When its cause was removed: processes restarted or resumed, links restored. Recovery time starts here.
+    /// Absent in results of earlier versions.
     #[serde(default)]
     pub healed_ns: Option<u64>,
-    /// Whether a node, participant or database server was restarted or added during the fault. Absent in results of earlier versions.
+    /// Whether a node, participant or database server was restarted or added during the fault. Absent in
+    /// results of earlier versions.
     #[serde(default)]
     pub has_restarts: Option<bool>,
     /// When the cluster had recovered from this fault: restarted processes have caught up.
     pub ended_ns: u64,
     /// Its description: "kill -9 of c2, the leader".
     pub what: String,
-    /// The evidence of its effect. Absent if the fault had no effect or could not prove one; that fails the run.
+    /// The evidence of its effect. Absent if the fault had no effect or could not prove one; that fails the
+    /// run.
     pub evidence: Option<String>,
     /// How the affected process responded, if the fault requires a particular response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,7 +69,8 @@ pub trait Fault: Send {
         None
     }
 
-    /// Whether the fault may have no visible effect, for example because the affected processes were idle. The run then repeats it.
+    /// Whether the fault may have no visible effect, for example because the affected processes were idle.
+    /// The run then repeats it.
     fn may_pass_unnoticed(&self) -> bool {
         false
     }
@@ -97,8 +101,9 @@ pub trait Fault: Send {
         random: &'a mut StdRng,
     ) -> BoxFuture<'a, Result<String, NemesisError>>;
 
-    /// Ends the fault completely, and returns the evidence of its effect, or `None`. An implementation that waits for the cluster to
-    /// recover must first call [`Cluster::note_healed`], as soon as it has removed the cause.
+    /// Ends the fault completely, and returns the evidence of its effect, or `None`. An implementation that
+    /// waits for the cluster to recover must first call [`Cluster::note_healed`], as soon as it has removed
+    /// the cause.
     fn end<'a>(
         &'a mut self,
         cluster: &'a mut Cluster,

@@ -1,4 +1,5 @@
-//! A planted bug: a fault that is reported as injected but does nothing. Only the missing evidence reveals it.
+//! A planted bug: a fault that is reported as injected but does nothing. Only the missing evidence reveals
+//! it.
 
 use std::time::Duration;
 

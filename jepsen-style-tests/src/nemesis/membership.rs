@@ -1,5 +1,5 @@
-//! Replaces a node as an operator does: adds a new one under a new id, removes the oldest permanently, and restarts the participants with
-//! the new addresses. Sometimes the oldest is the leader, and removes itself.
+//! Replaces a node as an operator does: adds a new one under a new id, removes the oldest permanently, and
+//! restarts the participants with the new addresses. Sometimes the oldest is the leader, and removes itself.
 
 use std::time::Duration;
 
@@ -77,7 +77,8 @@ impl Fault for Membership {
                 .map(Member::Participant)
                 .collect();
             for participant in participants {
-                // Without a restart the participant would have no current node's address after several replacements.
+                // Without a restart the participant would have no current node's address after several
+                // replacements.
                 let ended = cluster.restart(participant).await?;
                 if !ended.success() {
                     return Err(NemesisError::Other(format!(

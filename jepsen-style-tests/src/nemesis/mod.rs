@@ -37,8 +37,8 @@ pub fn of_databases() -> Vec<Box<dyn Fault>> {
     apply_idle_mutant(database::all())
 }
 
-/// The faults for runs in which participants have no data folders: all but the disk faults. A process fault affects only the first of a
-/// participant's two processes.
+/// The faults for runs in which participants have no data folders: all but the disk faults. A process fault
+/// affects only the first of a participant's two processes.
 pub fn without_folders() -> Vec<Box<dyn Fault>> {
     let faults = [process_and_network_faults(), messages::all(), database::all()];
     apply_idle_mutant(faults.into_iter().flatten().collect())

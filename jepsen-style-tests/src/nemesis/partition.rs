@@ -27,7 +27,8 @@ enum Shape {
     Leader,
     /// A minority of the nodes is partitioned from the other hosts.
     Minority,
-    /// Each node reaches only its two neighbours. With three nodes, the link between the leader and one follower is cut.
+    /// Each node reaches only its two neighbours. With three nodes, the link between the leader and one
+    /// follower is cut.
     Ring,
     /// The leader receives, but cannot send.
     OneWay,
@@ -187,8 +188,8 @@ impl Shape {
             Self::Ring => {
                 let mut ring: Vec<Host> = nodes.difference(&alone).copied().collect();
                 ring.shuffle(random);
-                // A ring of three is cut between its first and its last host. The leader is the first, because a cut between two
-                // followers has hardly any effect.
+                // A ring of three is cut between its first and its last host. The leader is the first,
+                // because a cut between two followers has hardly any effect.
                 ring.insert(0, node(leader));
                 (not_neighbours(&ring), format!("a ring of {}", names(&ring)))
             }
@@ -240,8 +241,8 @@ fn both_ways(some: &BTreeSet<Host>, others: &BTreeSet<Host>) -> Vec<Link> {
     links
 }
 
-/// The links between hosts that are not neighbours, in both directions. In a ring of three all hosts are neighbours, so the links between
-/// the first and the last host are returned instead.
+/// The links between hosts that are not neighbours, in both directions. In a ring of three all hosts are
+/// neighbours, so the links between the first and the last host are returned instead.
 fn not_neighbours(ring: &[Host]) -> Vec<Link> {
     let mut links = Vec::new();
     let closed = ring.len() > 3;

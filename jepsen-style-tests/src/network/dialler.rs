@@ -8,8 +8,8 @@ use std::path::Path;
 use super::Host;
 use super::socket_inode::{connection_end, listener};
 
-/// Maps connections to the hosts that opened them. A process is identified by its listen address; the harness's own connections belong to
-/// the clients' host.
+/// Maps connections to the hosts that opened them. A process is identified by its listen address; the
+/// harness's own connections belong to the clients' host.
 #[derive(Default)]
 pub(super) struct Diallers {
     /// The processes found so far. They are searched first, because they open most connections.

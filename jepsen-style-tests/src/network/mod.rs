@@ -1,11 +1,11 @@
-//! A private network in which each process has its own network namespace, and all clients share another. The namespaces are connected only
-//! through a router in this program. The router applies the [`Rule`] of each link to its packets and counts the effects, which are the
-//! evidence of network faults.
+//! A private network in which each process has its own network namespace, and all clients share another. The
+//! namespaces are connected only through a router in this program. The router applies the [`Rule`] of each
+//! link to its packets and counts the effects, which are the evidence of network faults.
 //!
 //! Needs root, /dev/net/tun and iproute2, but neither bridges nor packet filters.
 //!
-//! Where namespaces are unavailable, a proxy runs in front of each process instead. The proxy identifies the connecting process, so links
-//! can be cut, delayed and made to flap; packet-level faults are not supported.
+//! Where namespaces are unavailable, a proxy runs in front of each process instead. The proxy identifies the
+//! connecting process, so links can be cut, delayed and made to flap; packet-level faults are not supported.
 
 mod dialler;
 mod host;
@@ -119,8 +119,8 @@ impl Network {
         matches!(self.backend, NetworkBackend::Router { .. })
     }
 
-    /// Runs a function in a host's namespace, on a new thread. The function's connections and child processes belong to the host. With
-    /// proxies, the function runs on the calling thread.
+    /// Runs a function in a host's namespace, on a new thread. The function's connections and child processes
+    /// belong to the host. With proxies, the function runs on the calling thread.
     pub fn at<T: Send>(&self, host: Host, act: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         match &self.backend {
             NetworkBackend::Router { .. } => self.namespace(host)?.inside(act),
@@ -128,7 +128,8 @@ impl Network {
         }
     }
 
-    /// A function that moves the calling thread into a host's namespace permanently. With proxies, it does nothing.
+    /// A function that moves the calling thread into a host's namespace permanently. With proxies, it does
+    /// nothing.
     pub fn make_namespace_hook(
         &self,
         host: Host,

@@ -14,8 +14,8 @@ const DEVICE: &str = "link0";
 /// Maximum packet size, below that of real networks.
 const MTU: u16 = 1400;
 
-/// A network namespace. It is unnamed, so the kernel removes it with its last process, thread and handle, even if this process
-/// crashes.
+/// A network namespace. It is unnamed, so the kernel removes it with its last process, thread and handle,
+/// even if this process crashes.
 #[derive(Debug)]
 pub(super) struct Namespace {
     handle: File,
@@ -24,8 +24,8 @@ pub(super) struct Namespace {
 impl Namespace {
     /// Creates an empty namespace, whose loopback interface is down.
     pub(super) fn create() -> io::Result<Self> {
-        // `unshare` moves the calling thread, so it runs on a new one; the handle keeps the namespace alive after that thread
-        // has ended.
+        // `unshare` moves the calling thread, so it runs on a new one; the handle keeps the namespace alive
+        // after that thread has ended.
         run_on_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             let handle = File::open("/proc/thread-self/ns/net")?;
@@ -46,8 +46,8 @@ impl Namespace {
         })
     }
 
-    /// Creates the namespace's network device with this address. Reading from the returned device yields the packets that the namespace
-    /// sends to other hosts; writing to it delivers packets into the namespace.
+    /// Creates the namespace's network device with this address. Reading from the returned device yields the
+    /// packets that the namespace sends to other hosts; writing to it delivers packets into the namespace.
     pub(super) fn connect(&self, address: Ipv4Addr) -> io::Result<SyncDevice> {
         self.inside(|| {
             let device = DeviceBuilder::new().name(DEVICE).build_sync()?;

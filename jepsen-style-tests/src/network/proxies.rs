@@ -22,9 +22,9 @@ const CHUNK_BYTES: usize = 16 * 1024;
 /// Buffered chunks in each direction of a connection.
 const BUFFERED_CHUNKS: usize = 256;
 
-/// A proxy in front of each host. It identifies the caller, so that a link's rule applies to the bytes from one host to another,
-/// whichever of them opened the connection. Data on a cut link is delayed until the link is restored, as with TCP
-/// retransmission.
+/// A proxy in front of each host. It identifies the caller, so that a link's rule applies to the bytes from
+/// one host to another, whichever of them opened the connection. Data on a cut link is delayed until the link
+/// is restored, as with TCP retransmission.
 pub(super) struct Proxies {
     shared: Arc<ProxyState>,
     runtime: Option<Runtime>,
@@ -37,8 +37,8 @@ struct ProxyState {
     hosts: Mutex<BTreeMap<Host, SocketAddr>>,
     /// Wakes the tasks that wait for a link when a rule changes.
     changed: watch::Sender<()>,
-    /// Finds the host that opened a connection. The mutex allows one lookup at a time, because each reads the open files of several
-    /// processes, and a burst would delay those processes' replies.
+    /// Finds the host that opened a connection. The mutex allows one lookup at a time, because each reads the
+    /// open files of several processes, and a burst would delay those processes' replies.
     diallers: Arc<tokio::sync::Mutex<Diallers>>,
 }
 
@@ -149,8 +149,8 @@ impl ProxyState {
         let find = move || diallers.find(from, at, &hosts);
         let found = tokio::task::spawn_blocking(find).await.ok().flatten();
         let Some(from) = found else {
-            // The connection is already closed, or belongs to no process of this run. Dropping it is safe, because the run's processes
-            // reconnect.
+            // The connection is already closed, or belongs to no process of this run. Dropping it is safe,
+            // because the run's processes reconnect.
             return;
         };
         let (there, back) = (Link { from, to }, Link { from: to, to: from });

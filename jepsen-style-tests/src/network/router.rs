@@ -22,8 +22,8 @@ const BUFFER: usize = 4096;
 /// Maximum packets taken from one device in a turn, for fairness.
 const MAX_PACKETS_PER_TURN: usize = 64;
 
-/// The thread that forwards packets between namespaces. It sleeps until a packet arrives or is due. Dropping the router ends the thread and
-/// closes its devices.
+/// The thread that forwards packets between namespaces. It sleeps until a packet arrives or is due. Dropping
+/// the router ends the thread and closes its devices.
 pub(super) struct Router {
     traffic: Arc<Mutex<Traffic>>,
     devices: Option<Sender<(Host, SyncDevice)>>,
@@ -106,8 +106,8 @@ impl RouterThread {
         }
     }
 
-    /// Sleeps until a packet arrives or is due, or a device is added. Returns whether the wake-up socket was signalled, and the hosts that
-    /// have sent packets.
+    /// Sleeps until a packet arrives or is due, or a device is added. Returns whether the wake-up socket was
+    /// signalled, and the hosts that have sent packets.
     fn wait(&self) -> io::Result<(bool, Vec<Host>)> {
         let timeout = match lock(&self.traffic).due() {
             None => PollTimeout::NONE,
@@ -184,7 +184,8 @@ impl RouterThread {
     }
 }
 
-/// The destination of a packet. None for IPv6, such as the kernel's solicitations, and for addresses outside the network.
+/// The destination of a packet. None for IPv6, such as the kernel's solicitations, and for addresses outside
+/// the network.
 fn destination(packet: &[u8]) -> Option<Host> {
     let version = packet.first()? >> 4;
     let address: [u8; 4] = packet.get(16..20)?.try_into().ok()?;

@@ -72,7 +72,8 @@ impl Rule {
         Some(down.saturating_sub(Duration::from_nanos(into)))
     }
 
-    /// Whether the rule affects individual packets. The proxies cannot apply such a rule, because they forward streams.
+    /// Whether the rule affects individual packets. The proxies cannot apply such a rule, because they
+    /// forward streams.
     pub(super) fn affects_packets(&self) -> bool {
         self.loss > 0.0 || self.duplication > 0.0 || self.reordering.is_some()
     }

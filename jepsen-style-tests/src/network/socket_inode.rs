@@ -1,7 +1,7 @@
 //! The inode of a TCP socket, queried from the kernel by address.
 //!
-//! `/proc/net/tcp` is not used, because it also lists closed connections for a minute (TIME_WAIT). Reading thousands of them for each new
-//! connection takes longer than the callers' timeouts.
+//! `/proc/net/tcp` is not used, because it also lists closed connections for a minute (TIME_WAIT). Reading
+//! thousands of them for each new connection takes longer than the callers' timeouts.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -27,7 +27,8 @@ struct LinkState {
     since: Instant,
     random: StdRng,
     counts: Counts,
-    /// Delivery time of the last packet that was not held back for reordering. No later packet is delivered before this time.
+    /// Delivery time of the last packet that was not held back for reordering. No later packet is delivered
+    /// before this time.
     tail: Instant,
     /// The highest number of a delivered packet. A packet with a lower one was overtaken.
     newest: Option<u64>,

@@ -61,8 +61,8 @@ pub(super) fn first_bad<'a>(view: &RunView<'a>, findings: &'a [Findings]) -> Opt
     })
 }
 
-/// The index of the operation that shows a violation. If the violation refers to no event, this is the last operation of the first
-/// transaction that its text names.
+/// The index of the operation that shows a violation. If the violation refers to no event, this is the last
+/// operation of the first transaction that its text names.
 fn locate(view: &RunView<'_>, violation: &Violation) -> Option<usize> {
     let at = |index: u64| {
         let has_index = |event: &Event| event.index == index;

@@ -1,5 +1,5 @@
-//! Converts a history to Jepsen's format: one EDN map per line. Transactions are `:txn` with micro-operations, as Elle expects;
-//! faults are operations of the process `:nemesis`.
+//! Converts a history to Jepsen's format: one EDN map per line. Transactions are `:txn` with
+//! micro-operations, as Elle expects; faults are operations of the process `:nemesis`.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -41,7 +41,8 @@ pub(super) fn history(history: &History, faults: &[InjectedFault]) -> String {
     text
 }
 
-/// The cells that the history appends to. A read of such a cell returns a list; a read of any other cell returns a number.
+/// The cells that the history appends to. A read of such a cell returns a list; a read of any other cell
+/// returns a number.
 fn cells_with_lists(history: &History) -> BTreeSet<String> {
     let steps = history.events.iter().flat_map(|event| event.call.steps());
     steps

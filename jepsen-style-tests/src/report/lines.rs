@@ -39,7 +39,8 @@ pub(super) enum Level {
 
 /// All lines within this time of a fault's start or end are relevant.
 const AROUND_NS: i128 = 1_000_000_000;
-/// Maximum number of lines for each process and level, so that less severe lines do not crowd out a later panic.
+/// Maximum number of lines for each process and level, so that less severe lines do not crowd out a later
+/// panic.
 const MAX_LINES: usize = 150;
 /// Maximum length of a line, in characters.
 const WIDTH: usize = 400;

@@ -1,5 +1,5 @@
-//! A builder for HTML and SVG. Only string constants of this program are markup; all other text is escaped, so that logs and errors cannot
-//! inject markup.
+//! A builder for HTML and SVG. Only string constants of this program are markup; all other text is escaped,
+//! so that logs and errors cannot inject markup.
 
 use std::fmt::{Display, Write as _};
 

@@ -1,7 +1,8 @@
 //! The report of a run: all files in its folder.
 //!
-//! `history.jsonl` and `evidence.json` are the input, `result.json` has the checkers' findings. The other files are derived
-//! from them and can be regenerated: `history.edn` for Jepsen's tools, the plots, and an HTML page.
+//! `history.jsonl` and `evidence.json` are the input, `result.json` has the checkers' findings. The other
+//! files are derived from them and can be regenerated: `history.edn` for Jepsen's tools, the plots, and an
+//! HTML page.
 
 mod context;
 mod edn;

@@ -117,7 +117,8 @@ fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
     findings.violations.iter().map(reported).collect()
 }
 
-/// Problems of the harness and missing evidence, each prefixed with its source. Missing faults are not included.
+/// Problems of the harness and missing evidence, each prefixed with its source. Missing faults are not
+/// included.
 pub(super) fn missing(result: &RunResult) -> Vec<String> {
     let checkers = result.findings.iter().flat_map(|findings| {
         let with_source = |what: &String| format!("{}: {what}", findings.checker);

@@ -46,8 +46,8 @@ struct ReportInput {
 }
 
 impl ReportInput {
-    /// A run of ten seconds: transfers, a fault from 2 s to 4 s, a second fault without evidence, and an audit at 8 s whose total is too
-    /// low.
+    /// A run of ten seconds: transfers, a fault from 2 s to 4 s, a second fault without evidence, and an
+    /// audit at 8 s whose total is too low.
     fn new() -> Self {
         let layout = Layout {
             coordinators: 3,
@@ -287,7 +287,8 @@ fn money_that_is_missing_is_drawn_as_bad() {
     };
     assert_near(number("bad", "cx"), x(8_010));
     assert_near(number("final", "cx"), x(10_000));
-    // The audit whose total is too low is drawn below the line of the opening total; the final total lies on that line.
+    // The audit whose total is too low is drawn below the line of the opening total; the final total lies on
+    // that line.
     assert!(number("bad", "cy") > number("final", "cy") + 1.0);
     assert_near(
         number("final", "cy"),

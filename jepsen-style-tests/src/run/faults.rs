@@ -15,10 +15,12 @@ const QUIET: Duration = Duration::from_secs(3);
 /// Maximum attempts to inject a fault that may have no visible effect.
 const ATTEMPTS: u64 = 3;
 
-/// Maximum wait for a commit before the next fault: longer than the limit of `checker/liveness/availability.rs`.
+/// Maximum wait for a commit before the next fault: longer than the limit of
+/// `checker/liveness/availability.rs`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// Planned faults without evidence. A fault that may have no visible effect needs evidence from only one of its injections.
+/// Planned faults without evidence. A fault that may have no visible effect needs evidence from only one of
+/// its injections.
 pub(super) fn missed(planned: &[Box<dyn Fault>], injected: &[InjectedFault]) -> Vec<String> {
     let seen_once = |name: &str| {
         let planned = planned.iter().find(|fault| fault.name() == name);
@@ -55,8 +57,8 @@ struct FaultInjector {
     problems: Vec<String>,
 }
 
-/// Injects the faults in sequence until the deadline has passed and each was injected once. The first and the last seconds of a run
-/// (`QUIET`) have no fault.
+/// Injects the faults in sequence until the deadline has passed and each was injected once. The first and the
+/// last seconds of a run (`QUIET`) have no fault.
 pub(super) async fn inject_faults(
     plan: &mut Plan,
     cluster: &mut Cluster,
@@ -87,7 +89,8 @@ pub(super) async fn inject_faults(
         let index = turn % plan.faults.len();
         let fault = &mut plan.faults[index];
         for attempt in 1..=ATTEMPTS {
-            // The number of random draws may depend on the cluster's behaviour, so each attempt has its own random stream.
+            // The number of random draws may depend on the cluster's behaviour, so each attempt has its own
+            // random stream.
             let stream = format!("{} in turn {turn}, attempt {attempt}", fault.name());
             let mut random = plan.seed.stream(&stream);
             let seen = injector.inject_fault(fault.as_mut(), cluster, &mut random).await;
@@ -103,7 +106,8 @@ pub(super) async fn inject_faults(
 }
 
 impl FaultInjector {
-    /// Injects one fault, and waits until transactions commit again. Returns whether there is evidence of its effect.
+    /// Injects one fault, and waits until transactions commit again. Returns whether there is evidence of its
+    /// effect.
     async fn inject_fault(
         &mut self,
         fault: &mut dyn Fault,
@@ -146,8 +150,8 @@ impl FaultInjector {
         seen
     }
 
-    /// Waits until a client has received a commit since `healed_ns`, so that the next fault does not hide a slow recovery. Gives up
-    /// `RECOVERY_TIMEOUT` after that time.
+    /// Waits until a client has received a commit since `healed_ns`, so that the next fault does not hide a
+    /// slow recovery. Gives up `RECOVERY_TIMEOUT` after that time.
     async fn wait_for_commit(&self, healed_ns: u64) {
         let late = healed_ns.saturating_add(u64::try_from(RECOVERY_TIMEOUT.as_nanos()).unwrap_or(u64::MAX));
         while self.now() < late && self.recorder.committed_ns().is_none_or(|at| at < healed_ns) {

@@ -25,7 +25,8 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
     /// The next page of cells, starting after the cell named `after`.
     fn list_cells(&self, after: &str) -> impl Future<Output = Result<Vec<Cell>, BoxError>> + Send;
 
-    /// The next page of effects (the steps that each committed transaction applied), starting after transaction `after`.
+    /// The next page of effects (the steps that each committed transaction applied), starting after
+    /// transaction `after`.
     fn list_effects(
         &self,
         after: Option<TransactionId>,

@@ -1,5 +1,5 @@
-//! The resource manager of the fault tests. Unlike the reference bank (`bank-transfer`), it supports reads, appends and lock queues, so
-//! that checkers can observe its isolation.
+//! The resource manager of the fault tests. Unlike the reference bank (`bank-transfer`), it supports reads,
+//! appends and lock queues, so that checkers can observe its isolation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,8 +21,8 @@ use crate::wire::{Cell, Effect, Step, Steps, step};
 
 /// Timeout for each lock: a few times the duration of a transaction.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// Lock timeout of a transaction that waits for an older one. Every deadlock contains such a transaction, so this shorter timeout breaks
-/// the deadlock before the other transactions time out.
+/// Lock timeout of a transaction that waits for an older one. Every deadlock contains such a transaction, so
+/// this shorter timeout breaks the deadlock before the other transactions time out.
 const LOCK_TIMEOUT_OF_YOUNGER: Duration = Duration::from_millis(200);
 /// The reason in a No vote after a lock timeout.
 pub(crate) const LOCKED: &str = "a cell is locked by another transaction";
@@ -78,7 +78,8 @@ impl Cells {
         }
     }
 
-    /// Reads a cell, including the transaction's uncommitted writes. The transaction has to hold a lock on the cell.
+    /// Reads a cell, including the transaction's uncommitted writes. The transaction has to hold a lock on
+    /// the cell.
     pub fn seen_by(&self, transaction: TransactionId, name: &str) -> Result<Cell, CellsError> {
         let state = self.lock();
         let own = state.written.get(&transaction).and_then(|cells| cells.get(name));
@@ -103,7 +104,8 @@ impl Cells {
         page.into_iter().map(|(_, value)| decode(&value)).collect()
     }
 
-    /// The next page of effects (the steps that each committed transaction applied), starting after transaction `after`.
+    /// The next page of effects (the steps that each committed transaction applied), starting after
+    /// transaction `after`.
     pub fn effects(&self, after: Option<TransactionId>) -> Result<Vec<Effect>, CellsError> {
         let from = after.map_or_else(|| vec![EFFECT], |after| [&effect_key(after)[..], &[0]].concat());
         let page = self.table.scan(&from, Some(&[EFFECT + 1]), PAGE)?;
@@ -120,8 +122,8 @@ impl Cells {
         }
     }
 
-    /// Acquires locks in the order of cell names, with a timeout for each. Keeps the acquired locks while it waits for the next, because an
-    /// audit would never find all cells free simultaneously.
+    /// Acquires locks in the order of cell names, with a timeout for each. Keeps the acquired locks while it
+    /// waits for the next, because an audit would never find all cells free simultaneously.
     async fn take_locks(&self, transaction: TransactionId, steps: &[Step]) -> bool {
         let _guard = LockQueueGuard(self, transaction);
         for (cell, mode) in required_locks(steps) {
@@ -303,7 +305,8 @@ impl ResourceManager for Cells {
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
         self.apply(transaction, decode_redo(&redo)?)?;
-        // The locks are released after the sync: otherwise the next prepare could rely on a change that a crash undoes.
+        // The locks are released after the sync: otherwise the next prepare could rely on a change that a
+        // crash undoes.
         self.checkpointer.wait_durable().await.map_err(CellsError::from)?;
         self.release_locks(transaction);
         Ok(Durable::Already)
@@ -312,7 +315,8 @@ impl ResourceManager for Cells {
     async fn abort(&self, transaction: TransactionId, promised: Option<Bytes>) -> Result<(), ResourceError> {
         let key = decision_time_key(transaction);
         if promised.is_some() && self.table.get(&key).map_err(CellsError::from)?.is_none() {
-            // The decision time is only evidence for the checkers, so it is not synced, and a crash may lose it.
+            // The decision time is only evidence for the checkers, so it is not synced, and a crash may lose
+            // it.
             let mut batch = Batch::new();
             batch.put(key, unix_ms().to_be_bytes());
             self.table.apply(batch).map_err(CellsError::from)?;

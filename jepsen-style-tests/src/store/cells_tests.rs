@@ -88,7 +88,8 @@ fn open(folder: &Path) -> (Cells, JoinHandle<()>) {
     let deadline = Instant::now() + Duration::from_secs(60);
     let opened = loop {
         match SledTable::open(folder.join("cells"), SledOptions::new("cells")) {
-            // Threads of the last owner hold the table's lock until their writes finish, which a disk stall delays.
+            // Threads of the last owner hold the table's lock until their writes finish, which a disk stall
+            // delays.
             Err(TableError::Locked { .. }) if Instant::now() < deadline => std::thread::yield_now(),
             opened => break opened.unwrap(),
         }
@@ -314,7 +315,8 @@ async fn two_branches_that_lock_one_cell_are_both_restored() {
     let (checkpointer, _writer) = Checkpointer::new(Arc::clone(&table));
     let cells = Cells::new(table, checkpointer);
     let [aborted, promised, other] = [1, 2, 3].map(|n| TransactionId::new(Timestamp::from_unix_ms(n), 0));
-    // Both restored branches lock the same cell, as after an abort that released its locks and was not recorded before the restart.
+    // Both restored branches lock the same cell, as after an abort that released its locks and was not
+    // recorded before the restart.
     let redo = Bytes::from(Steps { steps: spend(5) }.encode_to_vec());
     cells.restore(aborted, redo.clone()).await.unwrap();
     cells.restore(promised, redo.clone()).await.unwrap();

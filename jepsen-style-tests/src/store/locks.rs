@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use unanimo_core::TransactionId;
 
-/// Read and write locks on cells, each with a FIFO queue so that transactions with many cells do not starve. After a restart
-/// a cell may have two writers: see [`hold`](Self::hold).
+/// Read and write locks on cells, each with a FIFO queue so that transactions with many cells do not starve.
+/// After a restart a cell may have two writers: see [`hold`](Self::hold).
 #[derive(Debug, Default)]
 pub(super) struct Locks {
     cells: BTreeMap<String, Lock>,
@@ -39,8 +39,9 @@ impl Locks {
         true
     }
 
-    /// Restores a lock that a transaction held before a restart, even if it conflicts with another. A conflict arises if the previous
-    /// holder's abort was applied but not yet journaled, so that both are restored.
+    /// Restores a lock that a transaction held before a restart, even if it conflicts with another. A
+    /// conflict arises if the previous holder's abort was applied but not yet journaled, so that both are
+    /// restored.
     pub(super) fn hold(&mut self, transaction: TransactionId, cell: &str, mode: LockMode) {
         self.cells
             .entry(cell.to_owned())

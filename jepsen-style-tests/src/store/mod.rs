@@ -1,8 +1,9 @@
-//! The store, which is the participant of the fault tests. It keeps cells, each with a number and a list, under strict two-phase locking.
+//! The store, which is the participant of the fault tests. It keeps cells, each with a number and a list,
+//! under strict two-phase locking.
 //!
-//! Locks are held until the decision: exclusive for writes, shared for reads. A transaction votes No after a lock timeout,
-//! which also resolves deadlocks. Each commit stores its steps under the transaction's id, in the same batch as the change, as
-//! evidence of the effect.
+//! Locks are held until the decision: exclusive for writes, shared for reads. A transaction votes No after a
+//! lock timeout, which also resolves deadlocks. Each commit stores its steps under the transaction's id, in
+//! the same batch as the change, as evidence of the effect.
 //!
 //! The cells are in the store's data folder, or in a database.
 

@@ -12,8 +12,8 @@ use unanimo_participant::{
     Credentials, CredentialsError, JoinLayer, Participant, ParticipantOptions, ResourceManager, StartError,
     StartOptions, StopReason,
 };
-use unanimo_proto::transport::Keepalive;
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
+use unanimo_transport::Keepalive;
 
 use super::Cells;
 use super::backend::Backend;
@@ -49,7 +49,8 @@ pub struct StoreConfig {
     pub certificates: Option<PathBuf>,
     /// The connection string of the database that holds the cells. None keeps the cells in the data folder.
     pub database: Option<String>,
-    /// Whether the participant also keeps its journal in that database, so that several processes can share the journal.
+    /// Whether the participant also keeps its journal in that database, so that several processes can share
+    /// the journal.
     pub without_folder: bool,
     /// The size of the participant's journal segments. None for the default.
     pub segment_mib: Option<u16>,
@@ -208,7 +209,8 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
             participant: participant.clone(),
             replies: Arc::clone(&self.replies),
         };
-        // The process exits as soon as one of these futures completes, so dropping the other futures loses nothing.
+        // The process exits as soon as one of these futures completes, so dropping the other futures loses
+        // nothing.
         tokio::select! {
             served = serve(service, Tap::with_reply_log(self.replies), self.listener) => served,
             reason = participant.stopped() => Err(StoreError::Stopped(reason)),

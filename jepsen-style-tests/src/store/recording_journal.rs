@@ -1,4 +1,5 @@
-//! Decorators that record evidence for stores with a database: the arrival times of decisions, and the promises.
+//! Decorators that record evidence for stores with a database: the arrival times of decisions, and the
+//! promises.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +14,8 @@ use unanimo_participant::{
 
 use super::reply_log::ReplyLog;
 
-/// Records when the decision of a prepared branch arrives, for a resource manager that keeps no evidence itself.
+/// Records when the decision of a prepared branch arrives, for a resource manager that keeps no evidence
+/// itself.
 pub(super) struct DecisionTimes<M> {
     pub(super) manager: M,
     pub(super) replies: Arc<ReplyLog>,
@@ -105,8 +107,9 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
     }
 }
 
-/// Copies the promises of a shared journal to the reply log, because the journal deletes their rows before the end of the run. If a process
-/// is killed before it has copied a promise, the next process that looks up that transaction copies the promise.
+/// Copies the promises of a shared journal to the reply log, because the journal deletes their rows before
+/// the end of the run. If a process is killed before it has copied a promise, the next process that looks up
+/// that transaction copies the promise.
 struct RecordingJournal {
     journal: Arc<dyn SharedJournal>,
     replies: Arc<ReplyLog>,

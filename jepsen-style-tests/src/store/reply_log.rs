@@ -13,8 +13,8 @@ use unanimo_proto::storage::decode_participant_record;
 use crate::history::Tx;
 use crate::late::Reaction;
 
-/// A log of a store's binding replies: Yes votes and Commit acknowledgements. It is not on the store's data disk, so it survives all faults
-/// of the process and of that disk.
+/// A log of a store's binding replies: Yes votes and Commit acknowledgements. It is not on the store's data
+/// disk, so it survives all faults of the process and of that disk.
 pub(super) struct ReplyLog(EventLog);
 
 /// The content of a reply log.
@@ -24,9 +24,11 @@ pub(crate) struct BindingReplies {
     pub(crate) yes: BTreeSet<Tx>,
     /// Transactions with an acknowledged Commit.
     pub(crate) committed: BTreeSet<Tx>,
-    /// When each prepared branch first received its decision (Unix milliseconds). Only stores with a database record it here.
+    /// When each prepared branch first received its decision (Unix milliseconds). Only stores with a database
+    /// record it here.
     pub(crate) decision_times: BTreeMap<Tx, u64>,
-    /// The journal records of a store without a data folder, in order. Both processes of such a store log them, so there are duplicates.
+    /// The journal records of a store without a data folder, in order. Both processes of such a store log
+    /// them, so there are duplicates.
     pub(crate) records: Vec<Record>,
     /// The generation numbers of that store's shared journal.
     pub(crate) starts: Vec<u32>,

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::locks::LockMode;
 use crate::wire::{Cell, Step, step};
 
-/// Part of the reason in a No vote for an insufficient balance. In the message, the minimum balance follows this text.
+/// Part of the reason in a No vote for an insufficient balance. In the message, the minimum balance follows
+/// this text.
 pub(crate) const INSUFFICIENT_BALANCE: &str = "would leave less than";
 
 /// The cell after a step; None if the step only reads. An error is the reason for a No vote.
@@ -28,7 +29,8 @@ pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, St
     Ok(Some(cell))
 }
 
-/// Applies steps to the cells that they name, and returns the names of the changed cells. An error is the reason for a No vote.
+/// Applies steps to the cells that they name, and returns the names of the changed cells. An error is the
+/// reason for a No vote.
 pub(super) fn apply_all(
     cells: &mut BTreeMap<String, Cell>,
     steps: &[Step],
@@ -46,8 +48,8 @@ pub(super) fn apply_all(
     Ok(written)
 }
 
-/// The cell that each read returns, in the order of the steps. Callers pass the cells with all steps applied, so a read also sees later
-/// writes of the same call.
+/// The cell that each read returns, in the order of the steps. Callers pass the cells with all steps applied,
+/// so a read also sees later writes of the same call.
 pub(super) fn cells_read(cells: &BTreeMap<String, Cell>, steps: &[Step]) -> Vec<Cell> {
     let reads = steps.iter().filter(|step| is_read(step));
     reads.filter_map(|step| cells.get(&step.cell).cloned()).collect()

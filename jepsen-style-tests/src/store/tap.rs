@@ -1,4 +1,5 @@
-//! The tap: an interceptor in front of a store's participant, with which faults record, hold and replay calls.
+//! The tap: an interceptor in front of a store's participant, with which faults record, hold and replay
+//! calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,11 +8,11 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_participant::Endpoint;
-use unanimo_proto::exchange::{Answers, Participants, answer_participant};
-use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 use unanimo_proto::v1;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::{Participant, ParticipantServer};
+use unanimo_transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::exchange::{Answers, Participants, answer_participant};
 
 use super::reply_log::ReplyLog;
 use crate::late::Reaction;
@@ -162,8 +163,8 @@ impl TapState {
         true
     }
 
-    /// Whether the transaction is in the sample, in which case all its calls are recorded. Decides by the id's lowest bits, which are
-    /// random.
+    /// Whether the transaction is in the sample, in which case all its calls are recorded. Decides by the
+    /// id's lowest bits, which are random.
     fn samples(&self, transaction: &str) -> bool {
         let last = transaction.get(transaction.len().saturating_sub(8)..);
         let bits = last.and_then(|last| u32::from_str_radix(last, 16).ok());

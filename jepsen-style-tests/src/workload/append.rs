@@ -1,5 +1,5 @@
-//! Workload that appends unique values to lists at several participants, and reads the lists. Lists with low numbers are used more often;
-//! the first list of the first participant is the hot list.
+//! Workload that appends unique values to lists at several participants, and reads the lists. Lists with low
+//! numbers are used more often; the first list of the first participant is the hot list.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,11 +16,13 @@ use crate::history::{Action, Call, Step, Style};
 
 /// Active lists at each participant.
 const LISTS: u64 = 10;
-/// Maximum appends to a list before a new list replaces it. Lists have to stay short, because each read returns the whole list.
+/// Maximum appends to a list before a new list replaces it. Lists have to stay short, because each read
+/// returns the whole list.
 pub(super) const MAX_APPENDS: u64 = 32;
 /// Maximum steps of a transaction at one participant.
 const MAX_STEPS: u64 = 2;
-/// Percentage of each kind of operation. The rest are interactive transactions that call each of their participants once.
+/// Percentage of each kind of operation. The rest are interactive transactions that call each of their
+/// participants once.
 const ONE_SHOT: u32 = 35;
 const SNAPSHOTS: u32 = 12;
 const REVISITS: u32 = 8;
@@ -53,7 +55,8 @@ impl Workload for AppendWorkload {
         "append"
     }
 
-    /// Lists need no initial state. These reads only ensure that every participant has registered before the clients start.
+    /// Lists need no initial state. These reads only ensure that every participant has registered before the
+    /// clients start.
     fn opening(&self, layout: Layout) -> Vec<Step> {
         let names = layout.names().into_iter();
         names.map(|name| read((name, list(0, 0)))).collect()

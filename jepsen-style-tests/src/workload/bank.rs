@@ -1,5 +1,5 @@
-//! Transfers between accounts at one to five participants, and audits. No balance may become negative, and every audit of all accounts
-//! has to find the same total.
+//! Transfers between accounts at one to five participants, and audits. No balance may become negative, and
+//! every audit of all accounts has to find the same total.
 
 use std::time::Duration;
 
@@ -21,17 +21,17 @@ const LOCAL: u32 = 10;
 const INTERACTIVE: u32 = 12;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 1;
-/// One out of this many operations is an audit. It locks all accounts, and stalls the other clients for about a second, so more frequent
-/// audits would mostly replace transfers by lock timeouts.
+/// One out of this many operations is an audit. It locks all accounts, and stalls the other clients for about
+/// a second, so more frequent audits would mostly replace transfers by lock timeouts.
 const AUDIT_ONE_IN: u32 = 400;
-/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
-/// block other clients.
+/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is
+/// kept rare, because those locks block other clients.
 const CRASH_ONE_IN: u32 = 400;
 /// At the first participant, one in this many choices is forced to the hot account.
 const HOT_IN: u32 = 16;
 
-/// The bank workload. Some transfers exceed every balance, and some clients crash. The first account of the first participant is the
-/// hot one.
+/// The bank workload. Some transfers exceed every balance, and some clients crash. The first account of the
+/// first participant is the hot one.
 pub(super) struct Bank;
 
 struct BankClient {
@@ -122,7 +122,8 @@ impl BankClient {
         money::transact(style, money::transfer(&pair, amount))
     }
 
-    /// An interactive transfer that reads each account before changing it. Participants are sorted by name to avoid deadlocks.
+    /// An interactive transfer that reads each account before changing it. Participants are sorted by name to
+    /// avoid deadlocks.
     fn interactive_transfer(&mut self) -> Call {
         let mut moves = self.transfer();
         moves.sort_by(|one, other| one.participant.cmp(&other.participant));

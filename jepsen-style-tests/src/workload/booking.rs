@@ -1,4 +1,5 @@
-//! Workload that books and cancels journeys in interactive transactions. A journey is a seat, a room and a payment, at three participants.
+//! Workload that books and cancels journeys in interactive transactions. A journey is a seat, a room and a
+//! payment, at three participants.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::history::{Answer, Call, Step, Style};
 const ITEMS_PER_KIND: u64 = 8;
 /// Seats on each flight and rooms in each hotel.
 const FREE: i64 = 20;
-/// Opening balance of each card, except the last card, which is empty so that its payments are always refused.
+/// Opening balance of each card, except the last card, which is empty so that its payments are always
+/// refused.
 const CREDIT: i64 = 100;
 /// Maximum price of a journey.
 const MAX_PRICE: i64 = 10;
@@ -26,15 +28,16 @@ const AUDITS: u32 = 4;
 const CANCELLED: u32 = 35;
 const UNANSWERED: u32 = 2;
 const AFTER_BEGIN: u32 = 2;
-/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is kept rare, because those locks
-/// block other clients.
+/// The client crashes in one out of this many operations, and its locks are held until the deadline. This is
+/// kept rare, because those locks block other clients.
 const CRASH_ONE_IN: u32 = 200;
 
-/// The booking workload. Sold items are counted in cells of their own, so that every transaction adds up to zero. Some cards have too
-/// little credit, and some clients crash.
+/// The booking workload. Sold items are counted in cells of their own, so that every transaction adds up to
+/// zero. Some cards have too little credit, and some clients crash.
 pub(super) struct Booking;
 
-/// The participants that store the seats, rooms and cards. With fewer than three participants, some have several roles.
+/// The participants that store the seats, rooms and cards. With fewer than three participants, some have
+/// several roles.
 #[derive(Clone)]
 struct Parts {
     seats: String,
@@ -135,7 +138,8 @@ impl Work for Traveller {
             }
             // The journey is still booked.
             (PendingOperation::Cancellation(journey), Some(Answer::Aborted(_))) => self.booked.push(journey),
-            // Nothing to remember: this operation left no journey that is known to be booked, or the client's list is full.
+            // Nothing to remember: this operation left no journey that is known to be booked, or the client's
+            // list is full.
             (
                 PendingOperation::Purchase(_) | PendingOperation::Cancellation(_) | PendingOperation::Nothing,
                 _,

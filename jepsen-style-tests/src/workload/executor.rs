@@ -14,7 +14,7 @@ use unanimo_client::{
 };
 use unanimo_core::Members;
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::BadAddress;
+use unanimo_transport::BadAddress;
 
 use super::{ClientCrash, ClientRequest, Request, Work};
 use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
@@ -23,8 +23,8 @@ use crate::history::{
 };
 use crate::wire::{Add, Read, Steps, step};
 
-/// Timeout of a call to a single node, after which the client fails over to other nodes or gives up. Shorter than the allowed recovery
-/// time, so that clients waiting for a failed node are not mistaken for an outage.
+/// Timeout of a call to a single node, after which the client fails over to other nodes or gives up. Shorter
+/// than the allowed recovery time, so that clients waiting for a failed node are not mistaken for an outage.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes the operations of clients, and records them. Cheap to clone.
@@ -44,8 +44,8 @@ pub struct Executor {
 /// A submission without an outcome.
 enum SubmitFailure {
     Error(SubmitError),
-    /// A single node did not answer, and then the cluster refused the request. That is definite for the second call only: the
-    /// first may have started the transaction.
+    /// A single node did not answer, and then the cluster refused the request. That is definite for the
+    /// second call only: the first may have started the transaction.
     RefusedLater {
         unknown: SubmitError,
         refused: SubmitError,
@@ -125,8 +125,8 @@ impl Executor {
         Ok(())
     }
 
-    /// Executes the next operations of a client. Returns the logical process under which the history records the client's next operation: a
-    /// new process after an unknown outcome.
+    /// Executes the next operations of a client. Returns the logical process under which the history records
+    /// the client's next operation: a new process after an unknown outcome.
     pub async fn turn(&self, process: Process, work: &mut dyn Work) -> Process {
         match work.next() {
             Request::One(request) => {
@@ -146,7 +146,8 @@ impl Executor {
         }
     }
 
-    /// Executes a call as this process. Returns the process for the next call, the call as sent, and the answer.
+    /// Executes a call as this process. Returns the process for the next call, the call as sent, and the
+    /// answer.
     pub async fn perform(&self, process: Process, call: Call) -> (Process, Call, Option<Answer>) {
         self.run_request(process, call.into()).await
     }
@@ -169,8 +170,9 @@ impl Executor {
         self.record_outcome(process, pending, call, outcome)
     }
 
-    /// This node, or the one that has replaced it: workloads use only the initial ids. Each replacement removes the oldest node and takes
-    /// the next id, so the two ids differ by a multiple of the cluster's size.
+    /// This node, or the one that has replaced it: workloads use only the initial ids. Each replacement
+    /// removes the oldest node and takes the next id, so the two ids differ by a multiple of the cluster's
+    /// size.
     fn current_node(&self, node: u64) -> u64 {
         let size = self.nodes.len() as u64;
         let mut ids = self.nodes.keys().copied();
@@ -224,7 +226,8 @@ impl Executor {
         }
     }
 
-    /// Builds a one-shot request. Sets `transaction` to a new id, unless it has one already or the request has an idempotency key.
+    /// Builds a one-shot request. Sets `transaction` to a new id, unless it has one already or the request
+    /// has an idempotency key.
     fn submission(
         &self,
         transaction: &mut Option<Tx>,
@@ -278,7 +281,8 @@ impl Executor {
         }
     }
 
-    /// Submits through one node, and fails over to any node if the first does not answer, has no leader, or is overloaded.
+    /// Submits through one node, and fails over to any node if the first does not answer, has no leader, or
+    /// is overloaded.
     async fn submit_through(
         &self,
         submission: &Submission,
@@ -340,7 +344,8 @@ impl Executor {
     }
 }
 
-/// Creates one client for the whole cluster, and one for each node. Their voting timeout is the operation timeout.
+/// Creates one client for the whole cluster, and one for each node. Their voting timeout is the operation
+/// timeout.
 fn clients(
     connections: &Connections,
     addresses: &Addresses,
@@ -349,8 +354,8 @@ fn clients(
     let client = |nodes: Vec<String>| -> Result<Client, ExecutorError> {
         let mut options = ClientOptions::new(CLUSTER.parse()?, nodes);
         options.voting_timeout = Some(timeout);
-        // The taps pass on no notices, so an answer would wait for lingering acknowledgements. The early answer is also the harder case: the
-        // next operation may reach a member before the decision does.
+        // The taps pass on no notices, so an answer would wait for lingering acknowledgements. The early
+        // answer is also the harder case: the next operation may reach a member before the decision does.
         options.answer_when = unanimo_client::AnswerWhen::Decided;
         Ok(connections.client(options)?)
     };

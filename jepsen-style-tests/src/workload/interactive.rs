@@ -13,7 +13,8 @@ use crate::wire::store_client::StoreClient;
 
 /// Divides the operation timeout to give an interactive transaction's deadline: 5 s for a timeout of 10 s.
 const DEADLINE_DIVISOR: u32 = 2;
-/// Deadline of a transaction whose client crashes. Short, because other clients wait for its locks until then.
+/// Deadline of a transaction whose client crashes. Short, because other clients wait for its locks until
+/// then.
 const ABANDONED_DEADLINE: Duration = Duration::from_millis(500);
 /// Divides the operation timeout to give the timeout of one call to a participant: 2 s for a timeout of 10 s.
 const CALL_DIVISOR: u32 = 5;
@@ -86,8 +87,8 @@ impl Executor {
     }
 }
 
-/// Abandons the transaction, which is a definite failure, because it cannot commit without a Commit request. The participants release their
-/// locks at its deadline.
+/// Abandons the transaction, which is a definite failure, because it cannot commit without a Commit request.
+/// The participants release their locks at its deadline.
 fn abandon(transaction: InteractiveTransaction, when: &str) -> Outcome {
     // Dropping the transaction would send an Abort, which a crashed client cannot send.
     std::mem::forget(transaction);
@@ -104,8 +105,8 @@ async fn commit(transaction: InteractiveTransaction, timeout: Duration) -> Outco
     }
 }
 
-/// Aborts the transaction. Without a Commit request it cannot commit, even if the abort fails. If the cluster nevertheless answers Commit,
-/// the history records a failure with that answer, which the checkers flag.
+/// Aborts the transaction. Without a Commit request it cannot commit, even if the abort fails. If the cluster
+/// nevertheless answers Commit, the history records a failure with that answer, which the checkers flag.
 async fn give_up(transaction: InteractiveTransaction, timeout: Duration, error: String) -> Outcome {
     outcome_after_abort(transaction.abort(timeout).await.ok(), error)
 }

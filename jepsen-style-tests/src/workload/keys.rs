@@ -1,5 +1,5 @@
-//! Transfers under idempotency keys: concurrent requests through two nodes, later retries, retries after a lost reply, and reuse of a key
-//! for a different request.
+//! Transfers under idempotency keys: concurrent requests through two nodes, later retries, retries after a
+//! lost reply, and reuse of a key for a different request.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -35,12 +35,12 @@ pub trait Workload: Send + Sync {
     /// The state before the history starts. Written by one transaction at each participant.
     fn opening(&self, layout: Layout) -> Vec<Step>;
 
-    /// Creates the operation generator of one client. Its operations depend on the random stream and the answers; in `append` also on the
-    /// other clients' appends, and in `register` on the clock.
+    /// Creates the operation generator of one client. Its operations depend on the random stream and the
+    /// answers; in `append` also on the other clients' appends, and in `register` on the clock.
     fn client(&self, layout: Layout, number: usize, random: StdRng) -> Box<dyn Work>;
 
-    /// A call that is retried after all clients have stopped, until it commits. It ensures one committed audit, because while clients run,
-    /// every audit may time out waiting for their locks.
+    /// A call that is retried after all clients have stopped, until it commits. It ensures one committed
+    /// audit, because while clients run, every audit may time out waiting for their locks.
     fn final_call(&self, layout: Layout) -> Option<Call> {
         let _ = layout;
         None
@@ -52,8 +52,8 @@ pub trait Work: Send {
     /// The next operation.
     fn next(&mut self) -> Request;
 
-    /// Receives the result of an operation. `call` has the values read. `answer` is `None` if the operation was refused, or if its outcome
-    /// is unknown.
+    /// Receives the result of an operation. `call` has the values read. `answer` is `None` if the operation
+    /// was refused, or if its outcome is unknown.
     fn completed(&mut self, call: &Call, answer: Option<&Answer>) {
         let _ = (call, answer);
     }

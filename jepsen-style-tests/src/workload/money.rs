@@ -1,4 +1,5 @@
-//! Common parts of the workloads that transfer money. Every transaction adds up to zero, so the total is constant.
+//! Common parts of the workloads that transfer money. Every transaction adds up to zero, so the total is
+//! constant.
 
 use rand::Rng as _;
 use rand::rngs::StdRng;

@@ -1,5 +1,5 @@
-//! Workload that treats each transaction's decision as a write-once register. A client submits the transaction, concurrently queries its
-//! outcome at every node, and sometimes also requests an abort.
+//! Workload that treats each transaction's decision as a write-once register. A client submits the
+//! transaction, concurrently queries its outcome at every node, and sometimes also requests an abort.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use unanimo_core::{Timestamp, TransactionId};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::money::{self, ACCOUNTS};
 use super::sampling::PercentChoice;
@@ -23,7 +23,8 @@ const LATE_QUERY: u32 = 15;
 const RETRY: u32 = 7;
 const MISMATCH: u32 = 2;
 const ABORTED_FIRST: u32 = 8;
-/// One in `ONE_ABORTED_IN` new transactions is aborted concurrently, and a member refuses one in `ONE_REFUSED_IN`.
+/// One in `ONE_ABORTED_IN` new transactions is aborted concurrently, and a member refuses one in
+/// `ONE_REFUSED_IN`.
 const ONE_ABORTED_IN: u32 = 3;
 const ONE_REFUSED_IN: u32 = 8;
 /// Maximum delay of concurrent queries and aborts: about the duration of a transaction.

@@ -20,8 +20,8 @@ pub struct ClientRequest {
     pub call: Call,
     /// Delay before the call.
     pub after: Duration,
-    /// The coordinator node for the first attempt of a one-shot transaction. Others are used only if it does not answer,
-    /// has no leader, or is overloaded.
+    /// The coordinator node for the first attempt of a one-shot transaction. Others are used only if it does
+    /// not answer, has no leader, or is overloaded.
     pub through: Option<u64>,
     /// The point at which the client crashes, if it does.
     pub crash: Option<ClientCrash>,
@@ -34,7 +34,8 @@ pub enum ClientCrash {
     AfterBegin,
     /// After all calls of an interactive transaction, without a Commit.
     AfterCalls,
-    /// This long after the Commit request, or after the request of a one-shot transaction, without waiting for the outcome.
+    /// This long after the Commit request, or after the request of a one-shot transaction, without waiting
+    /// for the outcome.
     Unanswered(Duration),
 }
 

@@ -11,7 +11,8 @@ impl PercentChoice {
         Self(Some(random.random_range(0..100)))
     }
 
-    /// Whether the drawn number falls into the next range, of width `percent`. The ranges do not overlap, so at most one call returns true.
+    /// Whether the drawn number falls into the next range, of width `percent`. The ranges do not overlap, so
+    /// at most one call returns true.
     pub(super) fn is(&mut self, percent: u32) -> bool {
         let Some(drawn) = self.0 else { return false };
         self.0 = drawn.checked_sub(percent);

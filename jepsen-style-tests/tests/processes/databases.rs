@@ -13,8 +13,8 @@ use jepsen_style_tests::workload;
 
 use crate::SERIAL;
 
-/// The database faults that only the run without data folders injects. The run with folders injects the others. Split this way, the two
-/// runs take only slightly longer than a single run with all faults.
+/// The database faults that only the run without data folders injects. The run with folders injects the
+/// others. Split this way, the two runs take only slightly longer than a single run with all faults.
 const WITHOUT_FOLDERS: [&str; 3] = ["database-connections", "database-user", "database-disk-full"];
 /// The faults that both runs inject, because a shared journal handles them differently.
 const IN_BOTH: [&str; 2] = ["database-rollback", "database-kill"];
@@ -45,7 +45,8 @@ async fn run_bank(
         }
         let mut violations = result.findings.iter().flat_map(|findings| &findings.violations);
         let is_timing_only = violations.all(|violation| TIMING_VIOLATIONS.contains(&violation.kind.as_str()));
-        // On a saturated machine a fault may miss its target, or a checker may lack the commits that it needs.
+        // On a saturated machine a fault may miss its target, or a checker may lack the commits that it
+        // needs.
         let lacks_evidence = result.verdict == Verdict::Unknown && result.problems.is_empty();
         assert!(
             (result.verdict == Verdict::Invalid || lacks_evidence) && is_timing_only && attempt < ATTEMPTS,
@@ -117,7 +118,8 @@ async fn the_bank_survives_faults_of_its_databases_and_an_unexplained_loss_is_fo
     let is_selected = |name: &str| !WITHOUT_FOLDERS.contains(&name);
     let (mut result, folder) = run_bank(folder.path(), is_selected, false).await;
 
-    // Once the rollback is removed from the recorded faults, the checker has to report the lost promise as a violation.
+    // Once the rollback is removed from the recorded faults, the checker has to report the lost promise as a
+    // violation.
     result.faults.retain(|fault| fault.fault != "database-rollback");
     let mut unexplained = StoredRun::new(&folder, result).unwrap();
     unexplained.judge();

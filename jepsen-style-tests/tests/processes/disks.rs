@@ -1,4 +1,5 @@
-//! Disk faults, with separate disks and networks where the machine supports them. The checkers must accept each fault's evidence.
+//! Disk faults, with separate disks and networks where the machine supports them. The checkers must accept
+//! each fault's evidence.
 
 use std::fs;
 use std::path::Path;
@@ -62,7 +63,8 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
     injected
 }
 
-/// Waits for a healthy cluster. Tolerates a process exit that a fault explains, for example when the process detects damage late.
+/// Waits for a healthy cluster. Tolerates a process exit that a fault explains, for example when the process
+/// detects damage late.
 async fn recover(cluster: &mut Cluster) {
     loop {
         match cluster.wait_until_healthy(TIMEOUT).await {

@@ -1,5 +1,5 @@
-//! Faults of processes, limits, clocks, membership and disks on a real cluster. Each has to take effect, report evidence, and leave a
-//! healthy cluster. A fault without an effect must not report evidence.
+//! Faults of processes, limits, clocks, membership and disks on a real cluster. Each has to take effect,
+//! report evidence, and leave a healthy cluster. A fault without an effect must not report evidence.
 //!
 //! A fault that the machine does not support fails its test, because a skipped test looks like a pass.
 

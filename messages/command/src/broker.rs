@@ -39,30 +39,34 @@ compile_error!(
 
 #[derive(Args)]
 pub(crate) struct BrokerArguments {
-    /// The broker, as scheme://USER@HOST:PORT. The schemes are tls and nats (NATS), amqps and amqp (RabbitMQ), rediss and redis, kafkas and
-    /// kafka; the second of each pair is unencrypted. If the URL contains a password, put it in the environment variable UNANIMO_BROKER
-    /// instead.
+    /// The broker, as scheme://USER@HOST:PORT. The schemes are tls and nats (NATS), amqps and amqp
+    /// (RabbitMQ), rediss and redis, kafkas and kafka; the second of each pair is unencrypted. If the URL
+    /// contains a password, put it in the environment variable UNANIMO_BROKER instead.
     ///
-    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN, SCRAM-SHA-256 or OAUTHBEARER. The URL
-    /// for SQS is sqs://REGION, and the credentials come from the same sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and
-    /// AWS_SECRET_ACCESS_KEY. Profiles with SSO, aws login or credential_process are not supported.
+    /// Kafka's URL may name several brokers, HOST:PORT,HOST:PORT, and end in ?sasl.mechanism=PLAIN,
+    /// SCRAM-SHA-256 or OAUTHBEARER. The URL for SQS is sqs://REGION, and the credentials come from the same
+    /// sources as for AWS's own tools, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Profiles with
+    /// SSO, aws login or credential_process are not supported.
     ///
-    /// The URL for Google Pub/Sub is pubsub://REGION/PROJECT. It uses Application Default Credentials, or the emulator in
-    /// PUBSUB_EMULATOR_HOST.
+    /// The URL for Google Pub/Sub is pubsub://REGION/PROJECT. It uses Application Default Credentials, or the
+    /// emulator in PUBSUB_EMULATOR_HOST.
     #[arg(long, value_name = "URL")]
     broker: Option<String>,
-    /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for each connection.
+    /// A file with the broker's password; for SQS it contains ACCESS_KEY_ID:SECRET_ACCESS_KEY. It is read for
+    /// each connection.
     #[arg(long, value_name = "FILE")]
     broker_password_file: Option<PathBuf>,
-    /// A shell command that prints a token for Kafka's OAUTHBEARER, or an OAuth server's answer with access_token and expires_in. It runs
-    /// again before the token expires, and twice a minute for a bare token.
+    /// A shell command that prints a token for Kafka's OAUTHBEARER, or an OAuth server's answer with
+    /// access_token and expires_in. It runs again before the token expires, and twice a minute for a bare
+    /// token.
     #[arg(long, value_name = "COMMAND", conflicts_with = "broker_password_file")]
     broker_token_command: Option<String>,
-    /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the broker asks for one. For
-    /// RabbitMQ, set cacertfile in the URL instead.
+    /// A folder with the trusted CAs in ca.crt, and the relay's own certificate in tls.crt and tls.key if the
+    /// broker asks for one. For RabbitMQ, set cacertfile in the URL instead.
     #[arg(long, value_name = "FOLDER")]
     broker_certificates: Option<PathBuf>,
-    /// Use a broker on another machine without TLS. Others on the network can then read the messages and the password.
+    /// Use a broker on another machine without TLS. Others on the network can then read the messages and the
+    /// password.
     #[arg(long)]
     allow_plain_text: bool,
     /// RabbitMQ's exchange. Without it, a message goes to the queue with the name of its topic.

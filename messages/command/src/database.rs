@@ -7,14 +7,16 @@ use unanimo_messages::{BoxError, Dialect, RelayOptions};
 
 #[derive(Args)]
 pub(crate) struct DatabaseArguments {
-    /// The service's database: postgres://USER@HOST/DATABASE or mariadb://USER@HOST/DATABASE. Other users of the machine can see arguments,
-    /// so if the URL contains a password, put it in the environment variable UNANIMO_DATABASE instead.
+    /// The service's database: postgres://USER@HOST/DATABASE or mariadb://USER@HOST/DATABASE. Other users of
+    /// the machine can see arguments, so if the URL contains a password, put it in the environment variable
+    /// UNANIMO_DATABASE instead.
     #[arg(long, global = true, value_name = "URL")]
     database: Option<String>,
     /// A file with the database's password. It is read for each connection.
     #[arg(long, global = true, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// A file with the trusted CA certificates (PEM), for MariaDB. For PostgreSQL, set sslrootcert in the URL instead.
+    /// A file with the trusted CA certificates (PEM), for MariaDB. For PostgreSQL, set sslrootcert in the URL
+    /// instead.
     #[arg(long, global = true, value_name = "FILE")]
     issuers: Option<PathBuf>,
 }

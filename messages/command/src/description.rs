@@ -8,7 +8,8 @@ use crate::letter::{Letter, timestamp};
 use crate::output::{printable, printable_lines};
 use crate::sagas::{SagaId, step};
 
-/// Describes a message and the possible remedies. The payload comes last, so that its lines cannot be mistaken for other fields.
+/// Describes a message and the possible remedies. The payload comes last, so that its lines cannot be
+/// mistaken for other fields.
 pub(crate) fn describe(letter: &Letter) -> String {
     let mut text = String::new();
     let mut field = |name: &str, value: &str| {

@@ -11,8 +11,8 @@ use unanimo_core::Address;
 use unanimo_messages::BoxError;
 use unanimo_messages_kafka::{KafkaOptions, SaslMechanism, Token, TokenProvider};
 
-/// Reads `kafkas://USER@HOST:PORT,HOST:PORT`, or `kafka` for plain text. Errors do not quote the URL, which may contain a
-/// password.
+/// Reads `kafkas://USER@HOST:PORT,HOST:PORT`, or `kafka` for plain text. Errors do not quote the URL, which
+/// may contain a password.
 pub(crate) fn options(
     url: &str,
     password_file: Option<PathBuf>,
@@ -93,7 +93,8 @@ struct TokenAnswer {
     expires_in: Option<u64>,
 }
 
-/// Runs the command, whose own errors go to the log. No error quotes the command or its output, which may contain secrets.
+/// Runs the command, whose own errors go to the log. No error quotes the command or its output, which may
+/// contain secrets.
 async fn run(command: &str) -> Result<TokenAnswer, BoxError> {
     let mut shell = Command::new("/bin/sh");
     shell

@@ -52,7 +52,8 @@ impl Letter {
         }
     }
 
-    /// The service that has sent the message. None if the message is unreadable, or is in the outbox, whose only sender is the service.
+    /// The service that has sent the message. None if the message is unreadable, or is in the outbox, whose
+    /// only sender is the service.
     pub(crate) fn source(&self) -> Option<&str> {
         let message = self.message.as_ref().ok()?;
         Some(&*message.source).filter(|source| !source.is_empty())

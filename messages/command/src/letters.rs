@@ -110,7 +110,8 @@ impl<D: Database + Clone> Letters<D> {
         drives_saga.then(|| Sagas::new(self.database.clone(), consumer))
     }
 
-    /// Finds a saga by its own id, or by the id of its dead-lettered command. Also returns the handle for all sagas of its kind.
+    /// Finds a saga by its own id, or by the id of its dead-lettered command. Also returns the handle for all
+    /// sagas of its kind.
     pub(crate) async fn saga(&mut self, id: &SagaId) -> Result<(Sagas<D>, Instance), BoxError> {
         let id = match id {
             SagaId::Letter(id) => *id,
@@ -177,7 +178,8 @@ fn unknown(id: LetterId) -> BoxError {
         .into()
 }
 
-/// Passes the first dead letter of each blocked key to `show`, page by page. Stops and returns false as soon as `show` returns false.
+/// Passes the first dead letter of each blocked key to `show`, page by page. Stops and returns false as soon
+/// as `show` returns false.
 async fn read_inbox<D: Database>(
     inbox: &DeadLetters<D>,
     mut show: impl FnMut(Vec<DeadLetter>) -> io::Result<bool>,

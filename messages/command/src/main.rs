@@ -1,5 +1,5 @@
-//! The `unanimo-messages` command: a standalone relay, and operators' commands for dead letters, refused messages and sagas.
-//! `unanimo relay` and `unanimo messages` start it.
+//! The `unanimo-messages` command: a standalone relay, and operators' commands for dead letters, refused
+//! messages and sagas. `unanimo relay` and `unanimo messages` start it.
 
 mod broker;
 mod database;
@@ -30,7 +30,8 @@ use database::DatabaseArguments;
 use operator::OperatorCommand;
 use relay::RelayArguments;
 
-/// Silences the brokers' client libraries, which log every failed attempt. The relay itself logs each cause once, with its remedy.
+/// Silences the brokers' client libraries, which log every failed attempt. The relay itself logs each cause
+/// once, with its remedy.
 const LOG_FILTER: &str = "info,async_nats=off,aws_config=off,aws_smithy_runtime=off,lapin=off";
 
 /// Messages that are sent and consumed in the SQL transactions of a service.
@@ -45,7 +46,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Send the messages of an outbox to a broker until SIGTERM or Ctrl-C. One relay is active, the others are standbys.
+    /// Send the messages of an outbox to a broker until SIGTERM or Ctrl-C. One relay is active, the others
+    /// are standbys.
     Relay(RelayArguments),
     #[command(flatten)]
     Operator(OperatorCommand),

@@ -18,7 +18,8 @@ use crate::table::{LETTERS, Table, letter_row};
 
 #[derive(Subcommand)]
 pub(crate) enum OperatorCommand {
-    /// List the messages that a consumer could not handle, and those that the broker has refused. Each blocks later messages with its key.
+    /// List the messages that a consumer could not handle, and those that the broker has refused. Each blocks
+    /// later messages with its key.
     List {
         /// Print a JSON object for each message.
         #[arg(long)]
@@ -32,7 +33,8 @@ pub(crate) enum OperatorCommand {
         #[arg(long)]
         json: bool,
     },
-    /// List the sagas that have not ended: those that run, wait or are compensating, and those that need an operator.
+    /// List the sagas that have not ended: those that run, wait or are compensating, and those that need an
+    /// operator.
     Sagas {
         /// Print a JSON object for each saga.
         #[arg(long)]
@@ -46,8 +48,8 @@ pub(crate) enum OperatorCommand {
         /// Retry all messages that wait for an operator, except unreadable ones.
         #[arg(long, conflicts_with = "id")]
         all: bool,
-        /// Repeat a saga's call although the external service may have forgotten its idempotency key. Ask the service first: if an earlier
-        /// attempt has taken effect, use `skip`.
+        /// Repeat a saga's call although the external service may have forgotten its idempotency key. Ask the
+        /// service first: if an earlier attempt has taken effect, use `skip`.
         #[arg(long, conflicts_with = "all")]
         repeat_call: bool,
     },
@@ -55,8 +57,8 @@ pub(crate) enum OperatorCommand {
     Skip {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
-        /// The step to skip, as `sagas` shows it: NAME, or NAME:compensation. Required unless the saga needs an operator, because a saga
-        /// that is still running may have moved on to a later step.
+        /// The step to skip, as `sagas` shows it: NAME, or NAME:compensation. Required unless the saga needs
+        /// an operator, because a saga that is still running may have moved on to a later step.
         #[arg(long)]
         step: Option<String>,
     },
@@ -65,7 +67,8 @@ pub(crate) enum OperatorCommand {
         /// The id of the saga's message in the list, or saga/SAGA/ID.
         id: SagaId,
     },
-    /// Drop a message, which unblocks its key. The message is printed as a JSON object before it is deleted from the database.
+    /// Drop a message, which unblocks its key. The message is printed as a JSON object before it is deleted
+    /// from the database.
     Drop {
         /// The message's id in the list.
         id: LetterId,

@@ -30,7 +30,8 @@ pub(crate) fn printable_lines(text: &str) -> String {
 /// The object as a line of valid JSON, with escapes for control characters.
 pub(crate) fn json_line(object: &impl serde::Serialize) -> io::Result<String> {
     let json = escape(&serde_json::to_string(object)?, |c| match c {
-        // Raw line breaks and tabs occur only between JSON tokens, and all other control characters only within strings.
+        // Raw line breaks and tabs occur only between JSON tokens, and all other control characters only
+        // within strings.
         '\n' | '\r' | '\t' => String::new(),
         _ => format!("\\u{:04x}", u32::from(c)),
     });

@@ -1,5 +1,5 @@
-//! The options for Pub/Sub. The URL has the region and the project; the credentials and an emulator come from the environment variables
-//! that Google's own clients read.
+//! The options for Pub/Sub. The URL has the region and the project; the credentials and an emulator come from
+//! the environment variables that Google's own clients read.
 
 use unanimo_messages::BoxError;
 use unanimo_messages_pubsub::PubSubOptions;

@@ -17,8 +17,9 @@ pub(crate) struct RelayArguments {
     source: String,
     #[command(flatten)]
     broker: BrokerArguments,
-    /// Read new messages as soon as PostgreSQL reports their commit by logical replication, instead of polling. The server needs wal_level
-    /// = logical, and the database role needs the attribute REPLICATION; without them the relay polls, and logs why.
+    /// Read new messages as soon as PostgreSQL reports their commit by logical replication, instead of
+    /// polling. The server needs wal_level = logical, and the database role needs the attribute REPLICATION;
+    /// without them the relay polls, and logs why.
     #[arg(long)]
     follow_log: bool,
     /// Serve metrics for Prometheus, and /livez for probes, on this address, such as 127.0.0.1:9102.

@@ -52,8 +52,8 @@ impl FromStr for SagaId {
 /// The columns of `sagas`.
 pub(crate) const COLUMNS: [&str; 6] = ["SAGA", "ID", "STATUS", "STEP", "SINCE", "ERROR"];
 
-/// Passes the sagas that have not ended, and the names of their kinds, to `show`, page by page, until it returns false. Within a kind, the
-/// sagas that need an operator come first.
+/// Passes the sagas that have not ended, and the names of their kinds, to `show`, page by page, until it
+/// returns false. Within a kind, the sagas that need an operator come first.
 pub(crate) async fn read<D: Database + Clone>(
     database: &D,
     mut show: impl FnMut(&str, &[Instance]) -> io::Result<bool>,
@@ -75,7 +75,8 @@ pub(crate) async fn read<D: Database + Clone>(
     Ok(())
 }
 
-/// The current step for operators: `charge`, or `charge:compensation` while it is being compensated. No step has a colon in its name.
+/// The current step for operators: `charge`, or `charge:compensation` while it is being compensated. No step
+/// has a colon in its name.
 pub(crate) fn step(saga: &Instance) -> String {
     match saga.reason {
         Some(_) => format!("{}:compensation", saga.step),
@@ -83,8 +84,8 @@ pub(crate) fn step(saga: &Instance) -> String {
     }
 }
 
-/// Fails unless the saga is at `expected`, the step that the operator named. `expected` may be omitted only for a saga that needs an
-/// operator, because any other saga may have moved on.
+/// Fails unless the saga is at `expected`, the step that the operator named. `expected` may be omitted only
+/// for a saga that needs an operator, because any other saga may have moved on.
 pub(crate) fn check_step(id: &SagaId, saga: &Instance, expected: Option<&str>) -> Result<(), BoxError> {
     let step = step(saga);
     let is_expected = match expected {

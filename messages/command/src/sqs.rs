@@ -1,4 +1,5 @@
-//! The SQS client. The URL has the region; all other settings come from the environment variables and files that AWS's own tools read.
+//! The SQS client. The URL has the region; all other settings come from the environment variables and files
+//! that AWS's own tools read.
 //!
 //! Left out: proxies, and profiles with SSO, `aws login` or `credential_process`.
 

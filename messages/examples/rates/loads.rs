@@ -1,8 +1,10 @@
-//! Measures a relay and then a consumer under four loads: small and large messages, with one key and with a million.
+//! Measures a relay and then a consumer under four loads: small and large messages, with one key and with a
+//! million.
 //!
-//! For each load the relay polls a backlog until the time is up, and a consumer then handles what the broker has confirmed, with a mark in
-//! its inbox for each message. Payloads are one repeated letter, which PostgreSQL compresses, so that the figures are those of the broker
-//! and its adapter. Memory is that of this process, including what the allocator has kept from earlier loads.
+//! For each load the relay polls a backlog until the time is up, and a consumer then handles what the broker
+//! has confirmed, with a mark in its inbox for each message. Payloads are one repeated letter, which
+//! PostgreSQL compresses, so that the figures are those of the broker and its adapter. Memory is that of this
+//! process, including what the allocator has kept from earlier loads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -97,7 +99,8 @@ pub(super) async fn measure<P: Publisher, S: Subscriber>(
     Ok(())
 }
 
-/// Replaces the outbox's messages. Up to `keys` of them have distinct keys, which are scattered over that range.
+/// Replaces the outbox's messages. Up to `keys` of them have distinct keys, which are scattered over that
+/// range.
 async fn fill(sql: &Client, topic: &str, bytes: usize, keys: u64, messages: u64) -> Result<(), BoxError> {
     // The payload is stored first, so that it is compressed only once.
     let fill = format!(

@@ -1,7 +1,8 @@
-//! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication (`follow_log`): the overhead of a
-//! message for the transaction that writes it, the delay from the commit to the broker's confirmation, throughput and memory use while
-//! draining a backlog, and the query rate of an idle relay. With `--loads` it measures the delay, and a relay and a consumer with messages
-//! of different sizes and keys.
+//! Measures a relay on a private PostgreSQL server, first with polling and then with logical replication
+//! (`follow_log`): the overhead of a message for the transaction that writes it, the delay from the commit to
+//! the broker's confirmation, throughput and memory use while draining a backlog, and the query rate of an
+//! idle relay. With `--loads` it measures the delay, and a relay and a consumer with messages of different
+//! sizes and keys.
 
 mod loads;
 mod quartiles;
@@ -68,9 +69,9 @@ impl Options {
     }
 }
 
-/// Measures a relay with this broker, and prints the results. With `--json` the first line has the parameters, and the last line has all
-/// results. `connect` creates a topic if it is missing, and empties it if its length affects the rate. A subscriber starts at the first
-/// message.
+/// Measures a relay with this broker, and prints the results. With `--json` the first line has the
+/// parameters, and the last line has all results. `connect` creates a topic if it is missing, and empties it
+/// if its length affects the rate. A subscriber starts at the first message.
 pub(crate) async fn measure<P: Publisher, S: Subscriber>(
     broker: &str,
     options: &Options,
@@ -116,8 +117,8 @@ async fn measure_source<P: Publisher>(
     let mut relay = RelayOptions::new(&url, "rates");
     relay.follow_log = follow_log;
     let before = reset_peak();
-    // Logical replication does not stream messages that were committed before the relay's start. So with `follow_log` the backlog is
-    // written after the start, and the measured time includes the writes.
+    // Logical replication does not stream messages that were committed before the relay's start. So with
+    // `follow_log` the backlog is written after the start, and the measured time includes the writes.
     let (relay, begun) = if follow_log {
         let relay = Relay::start(relay, publisher).await?;
         wait_until(&sql, IS_STREAMING).await?;
@@ -159,8 +160,8 @@ async fn start_database(name: &str, level: &'static str) -> Result<(PostgresServ
     Ok((server, sql))
 }
 
-/// Measures the queries per second of an idle relay, by counting them in the server's log. The server's statistics are unsuitable: they
-/// include autovacuum, and sessions report to them up to ten seconds late.
+/// Measures the queries per second of an idle relay, by counting them in the server's log. The server's
+/// statistics are unsuitable: they include autovacuum, and sessions report to them up to ten seconds late.
 async fn measure_idle(server: &PostgresServer, sql: &Client, duration: Duration) -> Result<f64, BoxError> {
     wait_until(sql, "select not exists (select from unanimo_outbox)").await?;
     sql.batch_execute("alter system set log_statement = 'all'")
@@ -201,8 +202,8 @@ async fn fill(sql: &Client, messages: u64) -> Result<(), BoxError> {
     Ok(())
 }
 
-/// The delay from a commit to the broker's confirmation, measured with one client that pauses between transactions, and with 16 that do
-/// not.
+/// The delay from a commit to the broker's confirmation, measured with one client that pauses between
+/// transactions, and with 16 that do not.
 async fn measure_delays(
     url: &str,
     duration: Duration,

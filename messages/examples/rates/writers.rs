@@ -1,4 +1,5 @@
-//! Clients that update an account in each transaction, used to measure the overhead of also sending a message.
+//! Clients that update an account in each transaction, used to measure the overhead of also sending a
+//! message.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,8 @@ use unanimo_messages::{
 use super::quartiles::quartiles;
 use super::{ACCOUNTS, TIMED, TOPIC};
 
-/// How long one mode runs before the other takes its turn. Short, so that both run under the same disk and CPU conditions.
+/// How long one mode runs before the other takes its turn. Short, so that both run under the same disk and
+/// CPU conditions.
 const TURN: Duration = Duration::from_millis(100);
 
 /// What a transaction does besides updating the account.
@@ -125,7 +127,8 @@ impl Writer {
             connection.begin().await?;
             connection.execute(UPDATE, &[&i64::try_from(account)?]).await?;
             match mode {
-                // Bypasses `Connection::commit`, whose check for a failed statement would slow down the baseline.
+                // Bypasses `Connection::commit`, whose check for a failed statement would slow down the
+                // baseline.
                 Mode::Plain => connection.batch_execute("commit").await?,
                 Mode::Send | Mode::SendAndPause(_) => {
                     outbox.send(connection, event).await?;

@@ -1,5 +1,5 @@
-//! Measures how fast a relay sends an outbox to a local Kafka broker: `cargo run --release -p unanimo-messages-kafka --example
-//! kafka_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! Measures how fast a relay sends an outbox to a local Kafka broker: `cargo run --release -p
+//! unanimo-messages-kafka --example kafka_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
 #[allow(clippy::unwrap_used)]
 #[path = "../tests/kafka/admin.rs"]

@@ -1,7 +1,7 @@
 //! A client of librdkafka: its login, the state of its connections, and its blocking calls.
 //!
-//! librdkafka reconnects by itself, but with the password and the certificates that it started with. So publisher and subscriber replace a
-//! client that has lost all brokers, or whose login is refused.
+//! librdkafka reconnects by itself, but with the password and the certificates that it started with. So
+//! publisher and subscriber replace a client that has lost all brokers, or whose login is refused.
 
 use std::error::Error;
 use std::ops::Deref;
@@ -30,8 +30,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Retry delay of a request while a leader or the group's coordinator is chosen.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How long a call goes on after all brokers were found down. librdkafka tries one address of a host at a time, so it reports that also for
-/// a `localhost` whose broker listens only on IPv4.
+/// How long a call goes on after all brokers were found down. librdkafka tries one address of a host at a
+/// time, so it reports that also for a `localhost` whose broker listens only on IPv4.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
 /// The state of a client's connections, which librdkafka reports through callbacks.
@@ -153,7 +153,8 @@ pub(crate) struct Client<T: Send + Sync + 'static> {
 }
 
 impl<T: Send + Sync + 'static> Client<T> {
-    /// Creates a client with the current password and certificates, and with these settings of librdkafka. It connects in the background.
+    /// Creates a client with the current password and certificates, and with these settings of librdkafka. It
+    /// connects in the background.
     pub(crate) async fn new<E: Send + Sync>(
         options: &KafkaOptions,
         settings: &[(&str, &str)],
@@ -216,8 +217,9 @@ impl<T: Send + Sync + 'static> Client<T> {
         })
     }
 
-    /// Runs a blocking call on a thread of its own, so that no runtime waits for it at its shutdown. Retries transient errors until
-    /// [`REQUEST_TIMEOUT`]. The call's second argument says whether its result is still awaited.
+    /// Runs a blocking call on a thread of its own, so that no runtime waits for it at its shutdown. Retries
+    /// transient errors until [`REQUEST_TIMEOUT`]. The call's second argument says whether its result is
+    /// still awaited.
     pub(crate) async fn call<R: Send + 'static>(
         &self,
         call: impl Fn(&T, &dyn Fn() -> bool) -> Result<R, Code> + Send + 'static,

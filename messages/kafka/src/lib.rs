@@ -1,8 +1,9 @@
 //! Messages through Kafka.
 //!
-//! [`KafkaPublisher`] returns when all in-sync replicas have a message. [`KafkaSubscriber`] is a member of a consumer group with
-//! at-least-once delivery: a message is redelivered until it is acknowledged, or until its offset is stored in the same transaction as its
-//! effects. Publisher and subscriber connect on first use, and reconnect after a lost connection.
+//! [`KafkaPublisher`] returns when all in-sync replicas have a message. [`KafkaSubscriber`] is a member of a
+//! consumer group with at-least-once delivery: a message is redelivered until it is acknowledged, or until
+//! its offset is stored in the same transaction as its effects. Publisher and subscriber connect on first
+//! use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Database, Inbox, Publisher as _, Subscriber as _};
@@ -24,8 +25,8 @@
 //! # }
 //! ```
 //!
-//! Left out: the creation of topics, which is the operator's task, and Kafka's own transactions, which cannot include a service's
-//! database.
+//! Left out: the creation of topics, which is the operator's task, and Kafka's own transactions, which cannot
+//! include a service's database.
 
 #![allow(
     clippy::result_large_err,

@@ -1,7 +1,8 @@
 //! The membership in a consumer group, from joining to leaving.
 //!
-//! librdkafka joins, sends heartbeats and fetches. It reports each rebalance in a callback, and waits until the member has answered with
-//! its positions. The callback only forwards the event, because the answer needs the service's database.
+//! librdkafka joins, sends heartbeats and fetches. It reports each rebalance in a callback, and waits until
+//! the member has answered with its positions. The callback only forwards the event, because the answer needs
+//! the service's database.
 
 use std::convert::Infallible;
 use std::ops::Deref;
@@ -34,19 +35,22 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval of offset commits. After a crash, messages acknowledged since the last commit are redelivered.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Timeout of the last commit before the partitions go to another member, which otherwise receives acknowledged messages again.
+/// Timeout of the last commit before the partitions go to another member, which otherwise receives
+/// acknowledged messages again.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum interval of heartbeats. A new member waits until all others have rejoined, and they learn of the rebalance from the reply to a
-/// heartbeat.
+/// Maximum interval of heartbeats. A new member waits until all others have rejoined, and they learn of the
+/// rebalance from the reply to a heartbeat.
 const MAX_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
-/// librdkafka's maximum session timeout, and its default for `max.poll.interval.ms`, which must not be shorter than the session timeout.
+/// librdkafka's maximum session timeout, and its default for `max.poll.interval.ms`, which must not be
+/// shorter than the session timeout.
 const MAX_SESSION: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_secs(300);
 
 const CONSUMER: [(&str, &str); 11] = [
-    // In the newer protocol the brokers choose the session timeout. With this assignor a rebalance revokes all partitions.
+    // In the newer protocol the brokers choose the session timeout. With this assignor a rebalance revokes
+    // all partitions.
     ("group.protocol", "classic"),
     ("partition.assignment.strategy", "range"),
     ("enable.auto.commit", "false"),
@@ -91,7 +95,8 @@ impl ConsumerContext for Context<Group> {
     }
 }
 
-/// Answers a rebalance of either kind for a member that has ended. Without an answer the consumer would never close.
+/// Answers a rebalance of either kind for a member that has ended. Without an answer the consumer would never
+/// close.
 fn release(consumer: &impl Consumer<Context<Group>>) {
     let _ = consumer.assign(&TopicPartitionList::new());
     let _ = consumer.unassign();
@@ -120,7 +125,8 @@ impl Drop for GroupConsumer {
     }
 }
 
-/// Joins the group, and delivers messages until an error occurs or the subscriber is dropped. Then leaves the group.
+/// Joins the group, and delivers messages until an error occurs or the subscriber is dropped. Then leaves the
+/// group.
 pub(crate) async fn follow(
     subscription: &Subscription,
     membership: Membership,
@@ -136,7 +142,8 @@ pub(crate) async fn follow(
         },
     )
     .await?;
-    // Declared after the consumer, so that it is closed first, and the callback answers the last rebalance itself.
+    // Declared after the consumer, so that it is closed first, and the callback answers the last rebalance
+    // itself.
     let mut rebalances = rebalances;
     let checking = async {
         let topic = describe(&consumer, subscription).await?;
@@ -192,7 +199,8 @@ async fn connect(subscription: &Subscription, group: Group) -> Result<Client<Gro
     Client::new(&subscription.options, &[&CONSUMER[..], &own].concat(), group).await
 }
 
-/// Polls a consumer that has no subscription yet. It asks for its token, and reports errors, only while it is polled.
+/// Polls a consumer that has no subscription yet. It asks for its token, and reports errors, only while it is
+/// polled.
 async fn serve_callbacks(consumer: &GroupConsumer) -> Infallible {
     loop {
         drop(consumer.recv().await);
@@ -234,8 +242,8 @@ impl Member<'_> {
                 self.seek(self.progress.rewind()).await?;
                 next_commit = Instant::now() + COMMIT_INTERVAL;
             }
-            // A member without room has to poll nevertheless, or it would hold up a rebalance. A pause discards the fetched records, so it
-            // begins only after a wait.
+            // A member without room has to poll nevertheless, or it would hold up a rebalance. A pause
+            // discards the fetched records, so it begins only after a wait.
             if !is_paused && timeout(COMMIT_INTERVAL, room()).await.is_err() {
                 is_paused = true;
                 self.set_paused(true).await?;
@@ -369,8 +377,9 @@ impl Member<'_> {
         changed.map_err(|error| subscription.failure(code(error)))
     }
 
-    /// Fails if the client has given up one of these paused partitions. It does so at an offset that is out of range, and a pause discards
-    /// that error with the fetched records. The next membership receives the error again.
+    /// Fails if the client has given up one of these paused partitions. It does so at an offset that is out
+    /// of range, and a pause discards that error with the fetched records. The next membership receives the
+    /// error again.
     async fn check_fetching(&self, mut paused: TopicPartitionList) -> Result<(), Failure> {
         let Offsets {
             subscription,
@@ -380,7 +389,8 @@ impl Member<'_> {
         if paused.count() == 0 {
             return Ok(());
         }
-        // The client refuses this seek and keeps its position, but answers `State` only for a partition that it does not fetch.
+        // The client refuses this seek and keeps its position, but answers `State` only for a partition that
+        // it does not fetch.
         paused
             .set_all_offsets(Offset::Stored)
             .map_err(|error| subscription.failure(code(error)))?;
@@ -427,7 +437,8 @@ impl Member<'_> {
         }
     }
 
-    /// Fails if no broker answers, or the topic was deleted, recreated or extended, so that the subscriber joins again.
+    /// Fails if no broker answers, or the topic was deleted, recreated or extended, so that the subscriber
+    /// joins again.
     async fn check_topic(&self) -> Result<(), Failure> {
         let Offsets {
             subscription,

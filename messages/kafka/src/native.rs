@@ -1,7 +1,8 @@
 //! Safe wrappers of the C functions that rdkafka does not wrap, or wraps with a loss.
 //!
-//! rdkafka has no call for a topic's id, which names the stored offsets. Its admin client drops the error of a denied `DescribeConfigs`,
-//! and never asks for a token. Its iterator of headers panics at a name that is not UTF-8, which any producer can send.
+//! rdkafka has no call for a topic's id, which names the stored offsets. Its admin client drops the error of
+//! a denied `DescribeConfigs`, and never asks for a token. Its iterator of headers panics at a name that is
+//! not UTF-8, which any producer can send.
 
 #![allow(unsafe_code)]
 
@@ -58,8 +59,8 @@ pub(crate) fn describe_topic(
     is_awaited: &dyn Fn() -> bool,
 ) -> Result<Description, RDKafkaErrorCode> {
     let name = CString::new(topic).map_err(|_| RDKafkaErrorCode::InvalidTopic)?;
-    // SAFETY: librdkafka copies the arguments. The result's parts belong to the event, which outlives their use, and an event without an
-    // error has the result of its request.
+    // SAFETY: librdkafka copies the arguments. The result's parts belong to the event, which outlives their
+    // use, and an event without an error has the result of its request.
     unsafe {
         let topics = c::rd_kafka_TopicCollection_of_topic_names(&mut name.as_ptr(), 1);
         let topics = Owned(topics, c::rd_kafka_TopicCollection_destroy);
@@ -134,7 +135,8 @@ pub(crate) fn topic_settings(
 pub(crate) fn headers<'a>(record: &'a BorrowedMessage<'_>) -> Vec<(&'a [u8], &'a [u8])> {
     let (mut list, mut headers) = (ptr::null_mut(), Vec::new());
     let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
-    // SAFETY: the list, its names and its values belong to the record. A name ends with NUL, and a value has `size` bytes.
+    // SAFETY: the list, its names and its values belong to the record. A name ends with NUL, and a value has
+    // `size` bytes.
     unsafe {
         if check(c::rd_kafka_message_headers(record.ptr(), &mut list)).is_ok() {
             while check(c::rd_kafka_header_get_all(
@@ -164,7 +166,8 @@ fn request(
     is_awaited: &dyn Fn() -> bool,
     send: impl FnOnce(*mut c::rd_kafka_queue_t),
 ) -> Result<Owned<c::rd_kafka_event_t>, RDKafkaErrorCode> {
-    // SAFETY: the client outlives the queue. A pending request has its own reference to the queue, and its late answer is discarded.
+    // SAFETY: the client outlives the queue. A pending request has its own reference to the queue, and its
+    // late answer is discarded.
     unsafe {
         let queue = Owned(
             c::rd_kafka_queue_new(client.native_ptr()),

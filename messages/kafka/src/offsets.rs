@@ -1,12 +1,13 @@
 //! Where a member resumes a partition, and how a subscription stops when unread messages are gone.
 //!
-//! The offset in the service's database has precedence over that of the consumer group. A group without any offsets follows the option
-//! `start`, and a partition that was added later begins at zero.
+//! The offset in the service's database has precedence over that of the consumer group. A group without any
+//! offsets follows the option `start`, and a partition that was added later begins at zero.
 //!
-//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* as metadata, and leaves the group.
-//! The mark outlasts restarts, and a truncated log that grows past the offset again. No member joins a group with a mark, so the group
-//! becomes empty, and an operator can reset its offsets, which erases the mark. The stored offset is replaced by [`STOPPED`], so that the
-//! operator's choice counts.
+//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* as
+//! metadata, and leaves the group. The mark outlasts restarts, and a truncated log that grows past the offset
+//! again. No member joins a group with a mark, so the group becomes empty, and an operator can reset its
+//! offsets, which erases the mark. The stored offset is replaced by [`STOPPED`], so that the operator's
+//! choice counts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +40,8 @@ pub(crate) struct Subscription {
     pub(crate) group: String,
     /// None if the offsets are only in Kafka.
     pub(crate) store: Option<OffsetStore>,
-    /// Whether this subscriber has seen offsets of its group. If they are missing afterwards, the broker has lost them.
+    /// Whether this subscriber has seen offsets of its group. If they are missing afterwards, the broker has
+    /// lost them.
     has_subscribed: AtomicBool,
     /// A loss whose stop marks are not committed yet.
     unmarked: Mutex<Option<Loss>>,
@@ -92,8 +94,9 @@ pub(crate) struct Offsets<'a> {
 }
 
 impl Offsets<'_> {
-    /// Refuses a subscription that is stopped, or could reprocess messages. Called before the member joins, because each join causes a
-    /// rebalance. Returns the first offsets of a new group, so that it also receives the messages that are published while it forms.
+    /// Refuses a subscription that is stopped, or could reprocess messages. Called before the member joins,
+    /// because each join causes a rebalance. Returns the first offsets of a new group, so that it also
+    /// receives the messages that are published while it forms.
     pub(crate) async fn check(&self) -> Result<Vec<Position>, Failure> {
         if self.committed().await?.is_empty() {
             return self.first_offsets().await;
@@ -103,7 +106,8 @@ impl Offsets<'_> {
         Ok(Vec::new())
     }
 
-    /// The offsets at which these partitions resume. `start` is the result of [`check`](Self::check), until the group has offsets.
+    /// The offsets at which these partitions resume. `start` is the result of [`check`](Self::check), until
+    /// the group has offsets.
     pub(crate) async fn resume(
         &self,
         partitions: &[i32],
@@ -163,7 +167,8 @@ impl Offsets<'_> {
         }
     }
 
-    /// Records that all messages before these offsets are acknowledged. Returns the offsets that the database and the group have stored.
+    /// Records that all messages before these offsets are acknowledged. Returns the offsets that the database
+    /// and the group have stored.
     pub(crate) async fn checkpoint(&self, mut offsets: Vec<Position>) -> Result<Vec<Position>, Failure> {
         if let Some(store) = &self.subscription.store {
             let mut stored = 0;
@@ -181,7 +186,8 @@ impl Offsets<'_> {
         Ok(offsets)
     }
 
-    /// Stops the subscription after the client has found one of these positions invalid. It does not say which.
+    /// Stops the subscription after the client has found one of these positions invalid. It does not say
+    /// which.
     pub(crate) async fn stop(&self, positions: Vec<Position>, is_truncation: bool) -> Failure {
         let mut lost = Vec::new();
         for &(partition, next) in &positions {
@@ -193,7 +199,8 @@ impl Offsets<'_> {
                 Ok((_, end)) if next > end => {
                     format!("partition {partition} was truncated to before offset {next}")
                 }
-                // The next membership finds the offset out of range again, but would not find a truncation again.
+                // The next membership finds the offset out of range again, but would not find a truncation
+                // again.
                 Err(failure) if !is_truncation => return failure,
                 _ => continue,
             };
@@ -204,7 +211,8 @@ impl Offsets<'_> {
                 cause: cause.clone(),
                 positions: lost.iter().map(|(position, _)| *position).collect(),
             },
-            // The log has grown past the position again, and only its leader epoch has revealed the truncation.
+            // The log has grown past the position again, and only its leader epoch has revealed the
+            // truncation.
             None => Loss {
                 positions,
                 cause: "a partition was truncated".to_owned(),
@@ -255,8 +263,8 @@ impl Offsets<'_> {
         unread_messages_lost(topic, &loss.cause, &command)
     }
 
-    /// The name of a partition in the database. It includes the topic's id, because offsets restart at zero in a recreated topic, and
-    /// differ in a mirror on another cluster.
+    /// The name of a partition in the database. It includes the topic's id, because offsets restart at zero
+    /// in a recreated topic, and differ in a mirror on another cluster.
     pub(crate) fn log(&self, partition: i32) -> String {
         format!("{}/{:032x}/{partition}", self.subscription.topic, self.topic.id)
     }
@@ -324,7 +332,8 @@ impl Offsets<'_> {
         }
     }
 
-    /// The first offset of each partition, for a group without offsets. Empty if the database has the offsets, which Kafka has removed.
+    /// The first offset of each partition, for a group without offsets. Empty if the database has the
+    /// offsets, which Kafka has removed.
     async fn first_offsets(&self) -> Result<Vec<Position>, Failure> {
         let Subscription {
             options,

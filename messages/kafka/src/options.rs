@@ -11,20 +11,22 @@ use crate::TokenProvider;
 /// Connection, publisher and subscriber options for Kafka.
 #[derive(Clone, Debug)]
 pub struct KafkaOptions {
-    /// The bootstrap servers, as `host:port`, separated by commas. The client discovers the other brokers through them.
+    /// The bootstrap servers, as `host:port`, separated by commas. The client discovers the other brokers
+    /// through them.
     pub servers: String,
-    /// Whether connections are encrypted, and the certificates of the brokers checked. Default: yes, unless all `servers` are on this
-    /// machine.
+    /// Whether connections are encrypted, and the certificates of the brokers checked. Default: yes, unless
+    /// all `servers` are on this machine.
     pub tls: bool,
     /// Whether brokers on other machines may be called if `tls` is off. Default `false`.
     pub allow_plain_text: bool,
-    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
-    /// `tls.crt` and `tls.key` if the brokers ask for a certificate. It is read again when the connection is lost. Default none.
+    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and
+    /// with `tls.crt` and `tls.key` if the brokers ask for a certificate. It is read again when the
+    /// connection is lost. Default none.
     pub certificates: Option<PathBuf>,
     /// The user for SASL. Default none.
     pub user: Option<String>,
-    /// A file with the user's password, or with the token for [`SaslMechanism::OAuthBearer`]. It is read again when the connection is lost,
-    /// so a password change needs no restart. Default none.
+    /// A file with the user's password, or with the token for [`SaslMechanism::OAuthBearer`]. It is read
+    /// again when the connection is lost, so a password change needs no restart. Default none.
     pub password_file: Option<PathBuf>,
     /// The SASL mechanism for the password. Default SCRAM-SHA-512.
     pub mechanism: SaslMechanism,
@@ -32,13 +34,13 @@ pub struct KafkaOptions {
     pub token_provider: Option<TokenProvider>,
     /// Timeout of the brokers' confirmation of a message, clamped to between 10 s and 24 h. Default 30 s.
     pub confirm_timeout: Duration,
-    /// Where to start if the topic already has messages, but neither the consumer group nor the service's database has offsets. Default
-    /// none: the subscription is refused.
+    /// Where to start if the topic already has messages, but neither the consumer group nor the service's
+    /// database has offsets. Default none: the subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// Time until the messages of a dead process are redelivered. This is the group's session timeout; brokers accept 6 s to 30 min.
-    /// Default 10 s.
+    /// Time until the messages of a dead process are redelivered. This is the group's session timeout;
+    /// brokers accept 6 s to 30 min. Default 10 s.
     pub redeliver_after: Duration,
 }
 
@@ -51,7 +53,8 @@ pub enum SaslMechanism {
     ScramSha256,
     /// SCRAM-SHA-512
     ScramSha512,
-    /// OAUTHBEARER. `password_file` has the token, and is read twice a minute, so that another program can renew it.
+    /// OAUTHBEARER. `password_file` has the token, and is read twice a minute, so that another program can
+    /// renew it.
     OAuthBearer,
 }
 
@@ -79,8 +82,8 @@ impl KafkaOptions {
     ///
     /// # Errors
     ///
-    /// A server is no `host:port`, the options of the login contradict each other, or plain text would leave this machine and is not
-    /// allowed.
+    /// A server is no `host:port`, the options of the login contradict each other, or plain text would leave
+    /// this machine and is not allowed.
     pub fn check(&self) -> Result<(), Failure> {
         let is_bearer = self.mechanism == SaslMechanism::OAuthBearer;
         let has_password = self.password_file.is_some();

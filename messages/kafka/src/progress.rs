@@ -8,8 +8,8 @@ use unanimo_messages::broker::{HeldDeliveries, Hold};
 /// A partition, and an offset in it.
 pub(crate) type Position = (i32, i64);
 
-/// The deliveries to a member of the group. Kafka stores a single offset for each partition, so an acknowledgement takes effect when all
-/// earlier messages of the partition are acknowledged.
+/// The deliveries to a member of the group. Kafka stores a single offset for each partition, so an
+/// acknowledgement takes effect when all earlier messages of the partition are acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The deliveries whose receipts are neither acknowledged nor dropped.
@@ -25,7 +25,8 @@ struct Partition {
     /// The offset from which the client reads on.
     next: i64,
     committed: Option<i64>,
-    /// Whether no record has arrived since a seek. Until then the client reports its position from before the seek.
+    /// Whether no record has arrived since a seek. Until then the client reports its position from before the
+    /// seek.
     is_seeking: bool,
 }
 
@@ -37,7 +38,8 @@ pub struct KafkaReceipt {
 }
 
 impl KafkaReceipt {
-    /// Acknowledges the delivery. Has no effect if the partition was reassigned: the message is then redelivered to its new owner.
+    /// Acknowledges the delivery. Has no effect if the partition was reassigned: the message is then
+    /// redelivered to its new owner.
     pub(crate) fn acknowledge(self) {
         let (partition, offset) = self.hold.position();
         if let Some(partition) = self.progress.partitions().get_mut(partition) {
@@ -63,7 +65,8 @@ impl Progress {
         *self.partitions() = positions.iter().map(start).collect();
     }
 
-    /// Records a delivery. Returns its receipt, and the offset after the previous record. None if the message has a receipt already.
+    /// Records a delivery. Returns its receipt, and the offset after the previous record. None if the message
+    /// has a receipt already.
     pub(crate) fn deliver(
         self: &Arc<Self>,
         (partition, offset): Position,
@@ -84,8 +87,8 @@ impl Progress {
         ))
     }
 
-    /// Advances to the client's position, over aborted records and the markers of transactions. Otherwise their expiry would look like a
-    /// loss of unread messages.
+    /// Advances to the client's position, over aborted records and the markers of transactions. Otherwise
+    /// their expiry would look like a loss of unread messages.
     pub(crate) fn skip_to(&self, (partition, offset): Position) {
         if let Some(known) = self
             .partitions()
@@ -123,10 +126,12 @@ impl Progress {
         }
     }
 
-    /// Rewinds each partition to the first message whose receipt was dropped without an acknowledgement. The client has to seek there.
+    /// Rewinds each partition to the first message whose receipt was dropped without an acknowledgement. The
+    /// client has to seek there.
     pub(crate) fn rewind(&self) -> Vec<Position> {
         self.select(|partition, known| {
-            // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged message never looks dropped.
+            // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged
+            // message never looks dropped.
             let held: BTreeSet<Position> = self
                 .held
                 .all()

@@ -1,7 +1,8 @@
 //! Publishes messages to topics.
 //!
-//! A broker accepts or refuses a whole batch, and does not always say which record is at fault. So each message of a refused batch is sent
-//! again alone, by a second producer that does not batch, and only that verdict counts.
+//! A broker accepts or refuses a whole batch, and does not always say which record is at fault. So each
+//! message of a refused batch is sent again alone, by a second producer that does not batch, and only that
+//! verdict counts.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ const PRODUCER: [(&str, &str); 6] = [
     ("acks", "all"),
     // The hash of Java's producers. librdkafka's default is another one.
     ("partitioner", "murmur2"),
-    // A relay sends the next message of a key after the confirmation of the previous one, so waiting for a batch would only add latency.
+    // A relay sends the next message of a key after the confirmation of the previous one, so waiting for a
+    // batch would only add latency.
     ("linger.ms", "0"),
     // The topic's limit decides. Brokers close the connection at a request of 100 MiB.
     ("message.max.bytes", "100000000"),
@@ -37,10 +39,12 @@ const PRODUCER: [(&str, &str); 6] = [
 /// If the client retries a batch because the reply was lost, the broker stores it once.
 const BATCHING: (&str, &str) = ("enable.idempotence", "true");
 
-/// Not idempotent, because then each refusal would pause the producer for a new epoch. The inbox detects the duplicate of a retry.
+/// Not idempotent, because then each refusal would pause the producer for a new epoch. The inbox detects the
+/// duplicate of a retry.
 const SINGLY: (&str, &str) = ("batch.num.messages", "1");
 
-/// Publishes each message to the Kafka topic that it names. Messages with the same key go to one partition, in order.
+/// Publishes each message to the Kafka topic that it names. Messages with the same key go to one partition,
+/// in order.
 #[derive(Debug)]
 pub struct KafkaPublisher {
     options: KafkaOptions,

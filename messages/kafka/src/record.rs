@@ -12,11 +12,11 @@ use crate::native;
 
 const PREFIX: &str = "ce_";
 
-/// The record of a message. Its key selects the partition, so messages with the same key stay in order. A message with an empty key becomes
-/// a record without one, which the partitioner treats alike.
+/// The record of a message. Its key selects the partition, so messages with the same key stay in order. A
+/// message with an empty key becomes a record without one, which the partitioner treats alike.
 ///
-/// The record's timestamp is the time of publishing, not that of the message, which may have waited in the outbox for days: Kafka deletes
-/// records by their timestamp.
+/// The record's timestamp is the time of publishing, not that of the message, which may have waited in the
+/// outbox for days: Kafka deletes records by their timestamp.
 pub(crate) fn write(message: &Message) -> FutureRecord<'_, str, [u8]> {
     let headers = message.headers(PREFIX).into_iter();
     let headers = headers.fold(OwnedHeaders::new(), |headers, (name, value)| {
@@ -56,8 +56,9 @@ pub(crate) fn read(record: &BorrowedMessage<'_>) -> Result<Message, Unreadable> 
         None => raw.parse(PREFIX),
     };
     read.map_err(|unreadable| {
-        // A truncated or recreated log uses its offsets again, and a new record must not count as a duplicate of an earlier dead letter.
-        // The hash may change between Rust releases, which at worst stores a redelivered record as a second dead letter.
+        // A truncated or recreated log uses its offsets again, and a new record must not count as a duplicate
+        // of an earlier dead letter. The hash may change between Rust releases, which at worst stores a
+        // redelivered record as a second dead letter.
         let mut hasher = DefaultHasher::new();
         (
             record.timestamp().to_millis(),
@@ -73,7 +74,8 @@ pub(crate) fn read(record: &BorrowedMessage<'_>) -> Result<Message, Unreadable> 
     })
 }
 
-/// A record's key, or a header, as text. A binary one, such as Java's `long`, is hex-encoded, because PostgreSQL's `text` cannot store NUL.
+/// A record's key, or a header, as text. A binary one, such as Java's `long`, is hex-encoded, because
+/// PostgreSQL's `text` cannot store NUL.
 fn text(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => text.to_owned(),

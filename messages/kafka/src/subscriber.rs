@@ -20,8 +20,8 @@ const RETRY_REFUSAL_AFTER: Duration = Duration::from_secs(2);
 /// Timeout for the last commit and for leaving the group.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A member of a consumer group. The processes of a service share the partitions of a topic. When a process ends, the others take over its
-/// partitions, with the messages that it has not acknowledged.
+/// A member of a consumer group. The processes of a service share the partitions of a topic. When a process
+/// ends, the others take over its partitions, with the messages that it has not acknowledged.
 ///
 /// Acknowledgements are committed to Kafka twice a second, and before a partition is reassigned.
 #[derive(Debug)]
@@ -32,10 +32,12 @@ pub struct KafkaSubscriber {
 }
 
 impl KafkaSubscriber {
-    /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes of a service share.
+    /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes
+    /// of a service share.
     ///
-    /// The inbox that created `offsets` stores each message's offset in the same transaction as the message's effects. After a start and
-    /// after each rebalance the subscriber seeks to the first message whose offset the database lacks.
+    /// The inbox that created `offsets` stores each message's offset in the same transaction as the message's
+    /// effects. After a start and after each rebalance the subscriber seeks to the first message whose offset
+    /// the database lacks.
     ///
     /// # Panics
     ///

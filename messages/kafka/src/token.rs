@@ -58,7 +58,8 @@ impl fmt::Debug for Token {
     }
 }
 
-/// Gets the tokens of a login, for example from an OIDC provider, or from the signer for IAM access to Amazon MSK.
+/// Gets the tokens of a login, for example from an OIDC provider, or from the signer for IAM access to Amazon
+/// MSK.
 ///
 /// ```
 /// use std::time::{Duration, SystemTime};
@@ -76,7 +77,8 @@ impl fmt::Debug for Token {
 pub struct TokenProvider(Arc<dyn Fn() -> BoxFuture<'static, Result<Token, BoxError>> + Send + Sync>);
 
 impl TokenProvider {
-    /// `get` is called for each new client, and again when half of a token's lifetime has passed. Its errors are logged.
+    /// `get` is called for each new client, and again when half of a token's lifetime has passed. Its errors
+    /// are logged.
     pub fn new<F>(get: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = Result<Token, BoxError>> + Send + 'static,
@@ -107,7 +109,8 @@ impl fmt::Debug for TokenProvider {
     }
 }
 
-/// The current token of a client. A task renews it in advance, because librdkafka asks in a callback that cannot wait.
+/// The current token of a client. A task renews it in advance, because librdkafka asks in a callback that
+/// cannot wait.
 pub(crate) struct CurrentToken {
     token: watch::Receiver<Token>,
     _renewal: JoinSet<()>,

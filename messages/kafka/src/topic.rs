@@ -25,7 +25,8 @@ pub(crate) fn check_name(topic: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Refuses a topic that can lose a confirmed message. Names all such settings at once. `settings` is the broker's answer.
+/// Refuses a topic that can lose a confirmed message. Names all such settings at once. `settings` is the
+/// broker's answer.
 pub(crate) fn check_settings(
     topic: &str,
     replicas: usize,

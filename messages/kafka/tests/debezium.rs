@@ -22,7 +22,7 @@ use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Star
 
 use support::fresh_folder;
 
-const PAGE: &str = include_str!("../debezium.md");
+const PAGE: &str = include_str!("../../../docs/guides/debezium.md");
 
 const TOPIC: &str = "debezium-orders";
 /// Kafka Connect reads some texts as numbers or as JSON, and must not do so with these.
@@ -122,7 +122,8 @@ impl Shop {
         self.sql.commit().await.unwrap();
     }
 
-    /// Sends a message with all optional fields from a prepared transaction, as a branch does, and then commits or aborts it.
+    /// Sends a message with all optional fields from a prepared transaction, as a branch does, and then
+    /// commits or aborts it.
     async fn send_from_branch(&mut self, commits: bool) {
         self.run(&format!("begin; set local unanimo.transaction = '{TRANSACTION}'"))
             .await;
@@ -167,7 +168,8 @@ impl Shop {
         tokio::spawn(consumer.run_in_transaction(handle, pending()));
     }
 
-    /// Waits until a query counts this number. Fails at once if a message was unreadable, or the connector has stopped.
+    /// Waits until a query counts this number. Fails at once if a message was unreadable, or the connector
+    /// has stopped.
     async fn until_counted(&self, query: &str, number: usize, debezium: Option<&DebeziumServer>) {
         let deadline = Instant::now() + TIMEOUT;
         while self.count(query).await != number {
@@ -186,7 +188,8 @@ impl Shop {
         }
     }
 
-    /// Waits for all sent messages. Each has to arrive unchanged, and to take effect once, in the order of its key.
+    /// Waits for all sent messages. Each has to arrive unchanged, and to take effect once, in the order of
+    /// its key.
     async fn check_effects(&self, debezium: &DebeziumServer) {
         let handled = "select count(distinct id) from effects";
         self.until_counted(handled, self.sent.len(), Some(debezium)).await;
@@ -205,7 +208,8 @@ impl Shop {
 }
 
 fn start_debezium(broker: &KafkaBroker, postgres: &PostgresServer) -> DebeziumServer {
-    // Later lines of a file of properties override earlier ones. The driver would wait only five seconds for the server's answer about TLS.
+    // Later lines of a file of properties override earlier ones. The driver would wait only five seconds for
+    // the server's answer about TLS.
     let connector = format!(
         "{}database.hostname=127.0.0.1\ndatabase.port={}\ndatabase.dbname=postgres\n\
          database.sslmode=disable\nheartbeat.interval.ms=500\n",
@@ -252,7 +256,8 @@ async fn debezium_replaces_the_relay() {
     shop.run("update unanimo_outbox set type = type where payload = ''")
         .await;
 
-    // A new slot is ahead of the heartbeats of an earlier connector, and yet nothing has been sent through it.
+    // A new slot is ahead of the heartbeats of an earlier connector, and yet nothing has been sent through
+    // it.
     shop.database
         .connect()
         .await

@@ -12,10 +12,12 @@ use crate::session::Connection;
 use crate::source::Source;
 use crate::stream::{self, includes, is_dedicated, unsafe_settings};
 
-/// Finds the stream and the consumer, or creates the consumer. Stores a stop in it if it has missed messages: see [`loss::detect`].
+/// Finds the stream and the consumer, or creates the consumer. Stores a stop in it if it has missed messages:
+/// see [`loss::detect`].
 ///
-/// A consumer has one topic, and its name is unique in its stream. So in a stream with several subjects a new consumer's name includes its
-/// topic. If the first topic took the plain name, two subscribers that start together would overwrite each other's filter.
+/// A consumer has one topic, and its name is unique in its stream. So in a stream with several subjects a new
+/// consumer's name includes its topic. If the first topic took the plain name, two subscribers that start
+/// together would overwrite each other's filter.
 pub(crate) async fn find(
     connection: &Connection,
     source: &Source,
@@ -101,15 +103,16 @@ fn new_config(source: &Source, start: Start) -> pull::Config {
         max_ack_pending: prefetch_limit(source.options.prefetch)
             .try_into()
             .unwrap_or(i64::MAX),
-        // Allows a single pending pull request, and so one reader at a time. Two readers would process messages out of order.
+        // Allows a single pending pull request, and so one reader at a time. Two readers would process
+        // messages out of order.
         max_waiting: 1,
         filter_subject: source.topic.clone(),
         ..pull::Config::default()
     }
 }
 
-/// Refuses an existing consumer whose settings could lose or reorder messages. Otherwise updates its options, and its description if there
-/// is a new one.
+/// Refuses an existing consumer whose settings could lose or reorder messages. Otherwise updates its options,
+/// and its description if there is a new one.
 async fn adjust(
     connection: &Connection,
     source: &Source,

@@ -1,7 +1,7 @@
 //! The login: a password, a token, an NKey, or a JWT with its NKey, as in a `.creds` file.
 //!
-//! The content of a secret decides what it is, wherever it was given. So the seed of an NKey, which is a private key, only signs the
-//! server's nonce, and is never sent as a password.
+//! The content of a secret decides what it is, wherever it was given. So the seed of an NKey, which is a
+//! private key, only signs the server's nonce, and is never sent as a password.
 
 use std::path::Path;
 

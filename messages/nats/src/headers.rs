@@ -16,8 +16,8 @@ const ENCODED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 pub(crate) fn write(message: &Message) -> Result<HeaderMap, Failure> {
     let encode = |value: &str| utf8_percent_encode(value, ENCODED).to_string();
     let mut headers = HeaderMap::new();
-    // The mark adds the source to an id that is not globally unique. Otherwise the stream would drop another source's message with the same
-    // id as a duplicate.
+    // The mark adds the source to an id that is not globally unique. Otherwise the stream would drop another
+    // source's message with the same id as a duplicate.
     headers.insert(NATS_MESSAGE_ID, encode(Mark::from(message).id()));
     for (name, value) in message.headers(PREFIX) {
         let lower = name.to_ascii_lowercase();
@@ -34,7 +34,8 @@ pub(crate) fn write(message: &Message) -> Result<HeaderMap, Failure> {
     Ok(headers)
 }
 
-/// Whether the value of the header with this lower-case name is percent-encoded. Others, such as the content type, travel as they are.
+/// Whether the value of the header with this lower-case name is percent-encoded. Others, such as the content
+/// type, travel as they are.
 fn is_encoded(name: &str) -> bool {
     name.starts_with(PREFIX) || matches!(name, TRACE_PARENT | TRANSACTION)
 }
@@ -69,7 +70,8 @@ pub(crate) fn read(message: async_nats::Message, position: String) -> Result<Mes
     }
 }
 
-/// Decodes a header value. Also accepts a quoted value, because earlier versions of the binding quote instead of percent-encoding.
+/// Decodes a header value. Also accepts a quoted value, because earlier versions of the binding quote instead
+/// of percent-encoding.
 fn decode(value: &str) -> Option<String> {
     let quoted = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
     let value = match quoted {

@@ -1,7 +1,8 @@
 //! Messages through NATS JetStream.
 //!
-//! [`NatsPublisher`] returns when a stream has stored a message. [`NatsSubscriber`] reads a stream through a durable pull consumer, in the
-//! order of the stream, with at-least-once delivery. Both connect at their first use, and reconnect after a lost connection.
+//! [`NatsPublisher`] returns when a stream has stored a message. [`NatsSubscriber`] reads a stream through a
+//! durable pull consumer, in the order of the stream, with at-least-once delivery. Both connect at their
+//! first use, and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -19,10 +20,11 @@
 //! # }
 //! ```
 //!
-//! The publisher refuses a stream whose settings lose confirmed messages. The subscriber stops if unread messages have expired.
+//! The publisher refuses a stream whose settings lose confirmed messages. The subscriber stops if unread
+//! messages have expired.
 //!
-//! Left out: the creation of streams, which is the operator's task, and sharing a topic between the processes of a service, which would
-//! process its messages out of order.
+//! Left out: the creation of streams, which is the operator's task, and sharing a topic between the processes
+//! of a service, which would process its messages out of order.
 
 #![allow(
     clippy::result_large_err,

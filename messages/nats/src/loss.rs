@@ -1,11 +1,13 @@
 //! Stops a subscription whose unread messages are gone, as after `max_age`.
 //!
-//! A stream numbers its messages, so a loss shows in two ways: the stream begins after the consumer's position, or the deliveries skip
-//! numbers that the stream no longer has. Both hold only if all messages of the stream have the subscription's topic; the server does not
-//! tell which subjects the removed messages had.
+//! A stream numbers its messages, so a loss shows in two ways: the stream begins after the consumer's
+//! position, or the deliveries skip numbers that the stream no longer has. Both hold only if all messages of
+//! the stream have the subscription's topic; the server does not tell which subjects the removed messages
+//! had.
 //!
-//! The consumer's position moves past the loss with the next delivery. So the stop is stored in the consumer's description, where every
-//! process finds it, until an operator replaces it. The acceptance names the first lost message, and so covers no later loss.
+//! The consumer's position moves past the loss with the next delivery. So the stop is stored in the
+//! consumer's description, where every process finds it, until an operator replaces it. The acceptance names
+//! the first lost message, and so covers no later loss.
 
 use async_nats::jetstream::consumer::Info;
 use async_nats::jetstream::stream::{RetentionPolicy, Stream};
@@ -14,10 +16,12 @@ use unanimo_messages::broker::{Failure, unread_messages_lost};
 const STOPPED: &str = "stopped: unread messages are gone from sequence ";
 const ACCEPTED: &str = "loss accepted from sequence ";
 
-/// Returns the description that stops the consumer, if it has missed messages. `skipped` is the first number that its deliveries have
-/// skipped. The stream's state has to be older than the consumer's, or messages that were consumed in between would count as lost.
+/// Returns the description that stops the consumer, if it has missed messages. `skipped` is the first number
+/// that its deliveries have skipped. The stream's state has to be older than the consumer's, or messages that
+/// were consumed in between would count as lost.
 pub(crate) fn detect(stream: &Stream, consumer: &Info, skipped: Option<u64>) -> Option<String> {
-    // Such a stream removes acknowledged messages, and nothing else. After a crash the stored position may lag behind these removals.
+    // Such a stream removes acknowledged messages, and nothing else. After a crash the stored position may
+    // lag behind these removals.
     let config = &stream.cached_info().config;
     if config.retention != RetentionPolicy::Limits && config.max_age.is_zero() {
         return None;
@@ -27,7 +31,8 @@ pub(crate) fn detect(stream: &Stream, consumer: &Info, skipped: Option<u64>) -> 
         .strip_prefix(ACCEPTED)
         .and_then(|first| first.parse().ok());
     let is_lost = |next: &u64| *next < stream.cached_info().state.first_sequence && Some(*next) > accepted;
-    // The delivery after a gap may have gone to a lease that has ended. Until it is acknowledged, the acknowledged position precedes the gap.
+    // The delivery after a gap may have gone to a lease that has ended. Until it is acknowledged, the
+    // acknowledged position precedes the gap.
     let has_floor = consumer.num_ack_pending > 0 && consumer.ack_floor.consumer_sequence > 0;
     let position = if has_floor {
         &consumer.ack_floor

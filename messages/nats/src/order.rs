@@ -1,4 +1,5 @@
-//! Detects whether deliveries may be out of order within a lease, a period in which this process is the only reader.
+//! Detects whether deliveries may be out of order within a lease, a period in which this process is the only
+//! reader.
 
 /// The state of the check. The server numbers its deliveries, including redeliveries.
 #[derive(Debug, Default)]
@@ -9,8 +10,9 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// The order of a lease that begins when every delivery up to this number is acknowledged. If the next number follows it, no earlier
-    /// message can be missing, so the reader need not wait for its whole prefetch to find that out.
+    /// The order of a lease that begins when every delivery up to this number is acknowledged. If the next
+    /// number follows it, no earlier message can be missing, so the reader need not wait for its whole
+    /// prefetch to find that out.
     pub(crate) fn after_acknowledged(last: u64) -> Self {
         Self {
             last: Some(last),
@@ -18,7 +20,8 @@ impl Order {
         }
     }
 
-    /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will redeliver it after later messages.
+    /// Checks the number of a delivery. A gap means that a delivery was lost in transit: the server will
+    /// redeliver it after later messages.
     pub(crate) fn record(&mut self, number: u64) {
         let has_gap = self.last.is_some_and(|last| number != last + 1);
         self.is_intact &= !has_gap;

@@ -15,11 +15,12 @@ use crate::session::Connection;
 use crate::stream::{self, stream_of};
 use crate::{NatsOptions, headers};
 
-/// How long the check of a stream counts. An operator may edit the stream, or delete its consumer, while the connection lasts.
+/// How long the check of a stream counts. An operator may edit the stream, or delete its consumer, while the
+/// connection lasts.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Publishes to the stream whose subjects include a message's topic, unless its settings can lose confirmed messages. The stream
-/// deduplicates messages within its `duplicate_window`.
+/// Publishes to the stream whose subjects include a message's topic, unless its settings can lose confirmed
+/// messages. The stream deduplicates messages within its `duplicate_window`.
 #[derive(Debug)]
 pub struct NatsPublisher {
     options: NatsOptions,
@@ -80,7 +81,8 @@ impl NatsPublisher {
         let called = connection.run(&format!("Publish to \"{topic}\""), call).await;
         // A missing permission or stream concerns the whole topic, so the message is not at fault.
         match called.map_err(Failure::into_retryable)? {
-            // A replicated stream of NATS 2.10 retains the id of a message that it has rejected, and reports its retry as a duplicate.
+            // A replicated stream of NATS 2.10 retains the id of a message that it has rejected, and reports
+            // its retry as a duplicate.
             Ok(ack) if ack.sequence == 0 => {
                 let reason = format!(
                     "the stream of {topic} has not stored the message, probably because it was full, and rejects it until its \

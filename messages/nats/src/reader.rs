@@ -1,4 +1,5 @@
-//! The task of a subscription: reads the stream in order, and extends the deadlines of unacknowledged messages.
+//! The task of a subscription: reads the stream in order, and extends the deadlines of unacknowledged
+//! messages.
 
 use std::collections::BTreeMap;
 use std::mem::replace;
@@ -27,14 +28,16 @@ use crate::stream::is_dedicated;
 /// Retry delay after a failure, and polling interval while another process reads.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// If no message arrives for this long, the reader checks whether earlier ones are missing. Also the delay before a reconnect.
+/// If no message arrives for this long, the reader checks whether earlier ones are missing. Also the delay
+/// before a reconnect.
 const GAP_CHECK_DELAY: Duration = Duration::from_millis(20);
 
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<NatsReceipt>,
-    /// Messages that wait for earlier ones, by position in the stream. The earlier ones may have been delivered to a process that has
-    /// crashed, in which case the server redelivers them after their deadline.
+    /// Messages that wait for earlier ones, by position in the stream. The earlier ones may have been
+    /// delivered to a process that has crashed, in which case the server redelivers them after their
+    /// deadline.
     reorder_buffer: BTreeMap<Position, Delivery<NatsReceipt>>,
     /// The number of the latest lease.
     epoch: u64,
@@ -119,7 +122,8 @@ impl Reader {
         }
     }
 
-    /// Requests and delivers messages while this process is the reader. `is_watching` if the previous attempt found no reader.
+    /// Requests and delivers messages while this process is the reader. `is_watching` if the previous attempt
+    /// found no reader.
     async fn pull(&mut self, is_watching: bool) -> Result<PullOutcome, Failure> {
         let connection = self.source.connection().await?;
         let (stream, consumer) =
@@ -127,17 +131,20 @@ impl Reader {
         (self.has_subscribed, self.skipped) = (true, None);
         let info = consumer.cached_info();
         loss::check(info, &self.source.topic)?;
-        // A reader with small batches often has no request at the server, but its deliveries show that it is alive.
+        // A reader with small batches often has no request at the server, but its deliveries show that it is
+        // alive.
         let delivery = info.delivered.consumer_sequence;
         let has_progressed = replace(&mut self.last_delivery, delivery) != delivery;
-        // Since NATS 2.11.6 the server drops a second request silently, so the reader cannot rely on `Exceeded MaxWaiting`.
+        // Since NATS 2.11.6 the server drops a second request silently, so the reader cannot rely on
+        // `Exceeded MaxWaiting`.
         if info.num_waiting > 0 || ((self.is_standby || is_watching) && has_progressed) {
             return Ok(PullOutcome::OtherReader);
         }
         if !self.begin_lease(&connection, consumer.cached_info()).await? {
             return Ok(PullOutcome::Vacant);
         }
-        // Watches for denied pull requests and acknowledgements here, because the calls that send them get no reply from the server.
+        // Watches for denied pull requests and acknowledgements here, because the calls that send them get no
+        // reply from the server.
         let mut failed = pin!(connection.until_failure(&[".API.CONSUMER.MSG.NEXT", "$JS.ACK"]));
         let mut cursor = is_dedicated(&stream, &self.source.topic).then(|| Cursor::new(&stream, info));
         let mut request = Request::send(&connection, &consumer, None).await?;
@@ -190,7 +197,8 @@ impl Reader {
                     }
                 }
                 (Some(StatusCode::IDLE_HEARTBEAT), _) => {}
-                // A standby may take over unacknowledged messages `RETRY_AFTER` after the expiry, so a later renewal needs a new lease.
+                // A standby may take over unacknowledged messages `RETRY_AFTER` after the expiry, so a later
+                // renewal needs a new lease.
                 (Some(StatusCode::TIMEOUT), _) if request.expires_at.elapsed() > RETRY_AFTER => {
                     return Ok(PullOutcome::Lost);
                 }
@@ -209,12 +217,14 @@ impl Reader {
         }
     }
 
-    /// Begins a lease. Returns false if the previous reader may be about to renew its pull request; the caller then retries.
+    /// Begins a lease. Returns false if the previous reader may be about to renew its pull request; the
+    /// caller then retries.
     async fn begin_lease(&mut self, connection: &Connection, info: &Info) -> Result<bool, Failure> {
         if !replace(&mut self.was_vacant, true) && info.num_ack_pending > 0 {
             return Ok(false);
         }
-        // Naks the messages of an earlier lease. Otherwise the server would redeliver them only after their deadlines.
+        // Naks the messages of an earlier lease. Otherwise the server would redeliver them only after their
+        // deadlines.
         let held = self.source.held.all().into_iter();
         let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
         connection.acknowledge(subjects, AckKind::Nak(None)).await?;
@@ -226,7 +236,8 @@ impl Reader {
         Ok(true)
     }
 
-    /// Whether all unacknowledged messages have arrived under this lease. If not, the server will redeliver the missing ones.
+    /// Whether all unacknowledged messages have arrived under this lease. If not, the server will redeliver
+    /// the missing ones.
     async fn holds_all_pending(
         &self,
         connection: &Connection,
@@ -255,8 +266,8 @@ impl Reader {
         let (position, number) = ((info.stream_sequence, info.published), info.consumer_sequence);
         self.skipped =
             cursor.and_then(|cursor| cursor.advance(number, info.stream_sequence, info.delivered > 1));
-        // The id includes the publish time. Otherwise an unreadable message of a recreated stream could count as a duplicate of a dead
-        // letter.
+        // The id includes the publish time. Otherwise an unreadable message of a recreated stream could count
+        // as a duplicate of a dead letter.
         let published = SystemTime::from(info.published).duration_since(UNIX_EPOCH);
         let nanos = published.unwrap_or_default().as_nanos();
         let id = format!("{} {} {nanos}", info.stream, info.stream_sequence);

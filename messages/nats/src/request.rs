@@ -1,8 +1,10 @@
-//! A pull request: the permission for the server to send a consumer's messages to this process, within limits of number and time.
+//! A pull request: the permission for the server to send a consumer's messages to this process, within limits
+//! of number and time.
 //!
-//! The server sends a backlog as fast as it can read it, and closes a connection for which more than `max_pending` bytes are waiting, by
-//! default 64 MiB. So large messages are requested a few at a time. The limit is a number, estimated from the previous request's messages,
-//! because the server's own limit in bytes delays and reorders the redeliveries that do not fit.
+//! The server sends a backlog as fast as it can read it, and closes a connection for which more than
+//! `max_pending` bytes are waiting, by default 64 MiB. So large messages are requested a few at a time. The
+//! limit is a number, estimated from the previous request's messages, because the server's own limit in bytes
+//! delays and reorders the redeliveries that do not fit.
 
 use std::time::Duration;
 
@@ -14,11 +16,12 @@ use unanimo_messages::broker::Failure;
 
 use crate::session::Connection;
 
-/// Expiry of a pull request. Until it expires, the server refuses the pull requests of other processes, even if this process is cut off
-/// from the network.
+/// Expiry of a pull request. Until it expires, the server refuses the pull requests of other processes, even
+/// if this process is cut off from the network.
 const EXPIRES: Duration = Duration::from_secs(30);
 
-/// Maximum messages for one request, unless the consumer has a limit. Effectively unlimited: the request expires first.
+/// Maximum messages for one request, unless the consumer has a limit. Effectively unlimited: the request
+/// expires first.
 const BATCH: usize = 1_000_000_000;
 
 /// Interval of the server's heartbeats during a request.
@@ -38,8 +41,9 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Requests as much as the consumer allows, which inherits `max_request_batch` from the server. `largest` is that of the previous
-    /// request; without it, messages are assumed to be as large as the server permits.
+    /// Requests as much as the consumer allows, which inherits `max_request_batch` from the server. `largest`
+    /// is that of the previous request; without it, messages are assumed to be as large as the server
+    /// permits.
     pub(crate) async fn send(
         connection: &Connection,
         consumer: &PullConsumer,

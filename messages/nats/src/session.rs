@@ -24,8 +24,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum unread server errors buffered for a call. A call whose error is dropped from the buffer times out.
 const MAX_ERRORS: usize = 256;
 
-/// A connection to the server. It never reconnects automatically. The caller opens a new connection instead, so the files with secrets are
-/// read again, and messages buffered on a lost connection are never sent.
+/// A connection to the server. It never reconnects automatically. The caller opens a new connection instead,
+/// so the files with secrets are read again, and messages buffered on a lost connection are never sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
@@ -37,7 +37,8 @@ pub(crate) struct Connection {
 
 impl Session for Connection {
     fn is_open(&self) -> bool {
-        // Also checks the client's state, because under load the client may drop the event that sets `is_lost`.
+        // Also checks the client's state, because under load the client may drop the event that sets
+        // `is_lost`.
         !*self.is_lost.borrow() && self.client.connection_state() == connection::State::Connected
     }
 }
@@ -50,8 +51,9 @@ impl Connection {
         let (lost_sender, is_lost) = watch::channel(false);
         let errors = broadcast::Sender::new(MAX_ERRORS);
         let error_sender = errors.clone();
-        // No option of the client prevents a reconnect. So the client gets only a weak reference to the credentials, which are dropped
-        // after the first handshake. A reconnect then fails before it can send a buffered message.
+        // No option of the client prevents a reconnect. So the client gets only a weak reference to the
+        // credentials, which are dropped after the first handshake. A reconnect then fails before it can send
+        // a buffered message.
         let credentials = Arc::new(Credentials::load(&servers, options.password_file.as_deref()).await?);
         let weak_credentials = Arc::downgrade(&credentials);
         let log_in = move |nonce: Vec<u8>| {
@@ -64,7 +66,8 @@ impl Connection {
             .name("unanimo")
             .connection_timeout(CONNECT_TIMEOUT)
             .ping_interval(PING_INTERVAL)
-            // Limits consecutive connection attempts, including reconnects, to one for each server. Zero would mean unlimited.
+            // Limits consecutive connection attempts, including reconnects, to one for each server. Zero
+            // would mean unlimited.
             .max_reconnects(servers.len())
             .tls_client_config(tls(options.certificates.as_deref()).await?)
             .event_callback(move |event| {
@@ -77,7 +80,8 @@ impl Connection {
                 ready(())
             });
         let asks_for_tls = servers.iter().any(ServerAddr::tls_required);
-        // A `nats:` URL of another machine still works if the server has TLS. Otherwise the client gives up before it logs in.
+        // A `nats:` URL of another machine still works if the server has TLS. Otherwise the client gives up
+        // before it logs in.
         let is_confined = !asks_for_tls
             && !options.allow_plain_text
             && !servers.iter().all(|server| is_local(server.host()));
@@ -110,8 +114,9 @@ impl Connection {
         })
     }
 
-    /// Runs a call until it is answered, the connection is lost, or the server forbids the action. `action` is a substring to look for in
-    /// the server's refusal. For the JetStream API it starts at `.API`, because a domain may precede that part of the subject.
+    /// Runs a call until it is answered, the connection is lost, or the server forbids the action. `action`
+    /// is a substring to look for in the server's refusal. For the JetStream API it starts at `.API`, because
+    /// a domain may precede that part of the subject.
     pub(crate) async fn run<T>(&self, action: &str, call: impl Future<Output = T>) -> Result<T, Failure> {
         let actions = [action];
         let failed = self.until_failure(&actions);
@@ -133,7 +138,8 @@ impl Connection {
         Err(Failure::Unavailable(format!("JetStream request failed: {error}")))
     }
 
-    /// Waits until the connection is lost, or the server denies one of these actions. Denials from before this call are ignored.
+    /// Waits until the connection is lost, or the server denies one of these actions. Denials from before
+    /// this call are ignored.
     pub(crate) fn until_failure(&self, actions: &[&str]) -> impl Future<Output = Failure> {
         let (mut is_lost, mut errors) = (self.is_lost.clone(), self.errors.subscribe());
         async move {
@@ -200,7 +206,8 @@ fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
         .ok_or_else(bad_url)
 }
 
-/// Detects a comma in a URL's credentials. The client would parse the part before the comma as a host, and would resolve and log it.
+/// Detects a comma in a URL's credentials. The client would parse the part before the comma as a host, and
+/// would resolve and log it.
 fn has_comma_in_credentials(url: &str) -> bool {
     let mut credentials = url.split("://").filter_map(|rest| rest.split_once('@'));
     credentials.any(|(credentials, _)| credentials.contains(','))

@@ -11,8 +11,8 @@ use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link};
 use crate::NatsOptions;
 use crate::session::Connection;
 
-/// The sequence number of a message in its stream, and the time at which the server stored it. A recreated or restored stream uses the
-/// numbers again, so only the time distinguishes a new message from a redelivery.
+/// The sequence number of a message in its stream, and the time at which the server stored it. A recreated or
+/// restored stream uses the numbers again, so only the time distinguishes a new message from a redelivery.
 pub(crate) type Position = (u64, DateTime);
 
 /// The receipt of a delivery, for [`NatsSubscriber`](crate::NatsSubscriber).
@@ -66,9 +66,10 @@ impl Source {
 
     /// Sends an acknowledgement of this kind for each delivery of the current lease, and flushes them.
     ///
-    /// Deliveries of earlier leases are not acknowledged, and the call returns an error. This protects the order: a new reader compares
-    /// the server's number of unacknowledged messages with the number that it has received. If a former reader acknowledged some
-    /// messages, the numbers could be equal while others are still missing, and the new reader would deliver later messages before them.
+    /// Deliveries of earlier leases are not acknowledged, and the call returns an error. This protects the
+    /// order: a new reader compares the server's number of unacknowledged messages with the number that it
+    /// has received. If a former reader acknowledged some messages, the numbers could be equal while others
+    /// are still missing, and the new reader would deliver later messages before them.
     pub(crate) async fn acknowledge(
         &self,
         deliveries: Vec<LatestDelivery>,

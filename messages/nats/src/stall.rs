@@ -14,8 +14,8 @@ pub(crate) struct StallDetector {
 }
 
 impl StallDetector {
-    /// Counts a lost connection. `info` is the consumer's state at the start of the lease, and `had_all_pending` is true if every
-    /// unacknowledged message has arrived since.
+    /// Counts a lost connection. `info` is the consumer's state at the start of the lease, and
+    /// `had_all_pending` is true if every unacknowledged message has arrived since.
     pub(crate) fn record_loss(&mut self, info: &Info, had_all_pending: bool) -> Result<(), Failure> {
         if had_all_pending || info.num_ack_pending == 0 {
             self.losses = 0;

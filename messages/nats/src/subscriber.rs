@@ -10,11 +10,11 @@ use crate::NatsOptions;
 use crate::reader::Reader;
 use crate::source::{NatsReceipt, Source};
 
-/// A durable pull consumer of JetStream. One process reads it at a time, in the order of the stream, and another process with the same
-/// consumer name takes over when that process ends.
+/// A durable pull consumer of JetStream. One process reads it at a time, in the order of the stream, and
+/// another process with the same consumer name takes over when that process ends.
 ///
-/// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped. If the connection is lost first, or another
-/// process takes over, the message is redelivered.
+/// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped. If the
+/// connection is lost first, or another process takes over, the message is redelivered.
 #[derive(Debug)]
 pub struct NatsSubscriber {
     source: Arc<Source>,
@@ -22,8 +22,8 @@ pub struct NatsSubscriber {
 }
 
 impl NatsSubscriber {
-    /// Begins to read the messages of a topic. `name` is the name of the consumer, which all processes of a service share. The subscriber
-    /// creates the consumer if it is missing.
+    /// Begins to read the messages of a topic. `name` is the name of the consumer, which all processes of a
+    /// service share. The subscriber creates the consumer if it is missing.
     ///
     /// # Panics
     ///
@@ -44,8 +44,8 @@ impl Subscriber for NatsSubscriber {
     }
 
     async fn acknowledge(&mut self, receipts: Vec<NatsReceipt>) -> Result<(), SubscribeError> {
-        // Releases the holds before the acknowledgement. Otherwise the reader would count these messages as unacknowledged after the
-        // server has removed them, and could overlook that others are still missing.
+        // Releases the holds before the acknowledgement. Otherwise the reader would count these messages as
+        // unacknowledged after the server has removed them, and could overlook that others are still missing.
         let deliveries = receipts.into_iter().filter_map(|NatsReceipt(hold)| hold.value());
         Ok(self
             .source

@@ -1,5 +1,6 @@
-//! Measures how fast a relay sends an outbox to Google's test server for Pub/Sub, whose own speed limits the rates:
-//! `cargo run --release -p unanimo-messages-pubsub --example pubsub_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! Measures how fast a relay sends an outbox to Google's test server for Pub/Sub, whose own speed limits the
+//! rates: `cargo run --release -p unanimo-messages-pubsub --example pubsub_rates -- [SECONDS [BACKLOG]]
+//! [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;

@@ -1,4 +1,5 @@
-//! The CloudEvents binding for Pub/Sub: the headers are attributes, the payload is the data, and the key is also the ordering key.
+//! The CloudEvents binding for Pub/Sub: the headers are attributes, the payload is the data, and the key is
+//! also the ordering key.
 
 use google_cloud_pubsub::model::Message as PubSubMessage;
 use unanimo_messages::broker::EXTENSION as PREFIX;
@@ -14,7 +15,8 @@ pub(crate) fn encode(message: &Message) -> PubSubMessage {
         .set_data(message.payload.clone())
 }
 
-/// Reads a delivery. Pub/Sub has no field for a producer's id, so a plain message has the id that Pub/Sub gave it.
+/// Reads a delivery. Pub/Sub has no field for a producer's id, so a plain message has the id that Pub/Sub
+/// gave it.
 pub(crate) fn decode(received: PubSubMessage, topic: &str) -> Result<Message, Unreadable> {
     let attributes = received.attributes.into_iter();
     let mut headers: Vec<_> = attributes

@@ -1,7 +1,8 @@
 //! Google's clients, the requests to them, and their errors.
 //!
-//! The clients connect on demand, and reconnect after an error. But they send no keepalives, and read their credentials only once. So a
-//! [`Connection`] counts as closed after a request without an answer or without a login, and its user opens a new one.
+//! The clients connect on demand, and reconnect after an error. But they send no keepalives, and read their
+//! credentials only once. So a [`Connection`] counts as closed after a request without an answer or without a
+//! login, and its user opens a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +22,8 @@ use unanimo_messages::broker::{Failure, Session, error_chain};
 use crate::PubSubOptions;
 use crate::options::is_plain_text;
 
-/// Attempts of a request. Pub/Sub fails single requests in normal operation; the caller reports and retries an outage.
+/// Attempts of a request. Pub/Sub fails single requests in normal operation; the caller reports and retries
+/// an outage.
 const ATTEMPTS: u32 = 3;
 
 /// The largest page of a topic's subscriptions.
@@ -48,7 +50,8 @@ pub(crate) struct RequestError {
 impl Connection {
     pub(crate) async fn open(options: &PubSubOptions) -> Result<Self, Failure> {
         let is_plain_text = is_plain_text(&options.checked_endpoint()?);
-        // The clients use the process's default cryptographic provider, and panic without one. This call fails harmlessly if there is one.
+        // The clients use the process's default cryptographic provider, and panic without one. This call
+        // fails harmlessly if there is one.
         #[allow(
             deprecated,
             reason = "ring has no post-quantum key exchange, and builds without cmake in seconds"
@@ -94,8 +97,9 @@ impl Connection {
     }
 
     pub(crate) async fn publish(&self, topic: &str, message: Message) -> Result<(), RequestError> {
-        // Each message gets its own publisher, which is only a task on the shared channel. A lasting one would keep a task for each
-        // ordering key that it has ever seen, and pause a key after a failure. Batches would gain nothing: a request has only one key.
+        // Each message gets its own publisher, which is only a task on the shared channel. A lasting one
+        // would keep a task for each ordering key that it has ever seen, and pause a key after a failure.
+        // Batches would gain nothing: a request has only one key.
         let publisher = self
             .publisher
             .publisher(topic)
@@ -178,7 +182,8 @@ impl Session for Connection {
 }
 
 impl RequestError {
-    /// Describes the failure of an `action` on a topic or subscription, with the remedy. `role` is the IAM role that permits the action.
+    /// Describes the failure of an `action` on a topic or subscription, with the remedy. `role` is the IAM
+    /// role that permits the action.
     pub(crate) fn failure(&self, action: &str, name: &str, role: &str) -> Failure {
         let problem = format!("cannot {action} {name}: {}", self.reason);
         match self.code {

@@ -1,7 +1,8 @@
 //! Messages through Google Pub/Sub.
 //!
-//! [`PubSubPublisher`] returns when Pub/Sub has stored a message for a subscription that keeps it. [`PubSubSubscriber`] receives the
-//! messages of a subscription, those of each key in order, with at-least-once delivery. Both use Google's own client.
+//! [`PubSubPublisher`] returns when Pub/Sub has stored a message for a subscription that keeps it.
+//! [`PubSubSubscriber`] receives the messages of a subscription, those of each key in order, with
+//! at-least-once delivery. Both use Google's own client.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};

@@ -13,32 +13,35 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(600);
 /// Connection, publisher and subscriber options for Pub/Sub.
 #[derive(Clone)]
 pub struct PubSubOptions {
-    /// The id of the project that has the topics and subscriptions, unless their names begin with `projects/`.
+    /// The id of the project that has the topics and subscriptions, unless their names begin with
+    /// `projects/`.
     pub project: String,
-    /// The address of Pub/Sub. Default `https://REGION-pubsub.googleapis.com`. That of an emulator is `http://HOST:PORT`.
+    /// The address of Pub/Sub. Default `https://REGION-pubsub.googleapis.com`. That of an emulator is
+    /// `http://HOST:PORT`.
     pub endpoint: String,
     /// The credentials. Default: Application Default Credentials, but none for an `http:` endpoint.
     pub credentials: Option<Credentials>,
     /// Whether the endpoint may be an `http:` URL of another machine. Default `false`.
     pub allow_plain_text: bool,
-    /// Timeout of a publish, until Pub/Sub confirms that it has stored the message, and of any other request. Default 30 s.
-    pub confirm_timeout: Duration,
-    /// How often the settings of subscriptions are checked again. Each check counts towards the quota of administrator operations.
+    /// Timeout of a publish, until Pub/Sub confirms that it has stored the message, and of any other request.
     /// Default 30 s.
+    pub confirm_timeout: Duration,
+    /// How often the settings of subscriptions are checked again. Each check counts towards the quota of
+    /// administrator operations. Default 30 s.
     pub check_every: Duration,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// The acknowledgement deadline, after which Pub/Sub redelivers the messages of a dead process: between ten seconds and ten minutes.
-    /// Default 30 s.
+    /// The acknowledgement deadline, after which Pub/Sub redelivers the messages of a dead process: between
+    /// ten seconds and ten minutes. Default 30 s.
     pub redeliver_after: Duration,
-    /// Whether a subscriber creates its subscription on a topic that has others, and so may have had messages, which a new subscription
-    /// does not receive. Default `false`.
+    /// Whether a subscriber creates its subscription on a topic that has others, and so may have had
+    /// messages, which a new subscription does not receive. Default `false`.
     pub skip_earlier_messages: bool,
 }
 
 impl PubSubOptions {
-    /// Options with the defaults. Pub/Sub orders the messages of a key only within a region, such as `europe-west3`, so all relays of an
-    /// outbox need the same one.
+    /// Options with the defaults. Pub/Sub orders the messages of a key only within a region, such as
+    /// `europe-west3`, so all relays of an outbox need the same one.
     pub fn new(project: impl Into<String>, region: &str) -> Self {
         Self {
             project: project.into(),
@@ -53,7 +56,8 @@ impl PubSubOptions {
         }
     }
 
-    /// Checks the project and the endpoint, and returns the endpoint. The errors quote neither, because a mistake may put a secret there.
+    /// Checks the project and the endpoint, and returns the endpoint. The errors quote neither, because a
+    /// mistake may put a secret there.
     pub(crate) fn checked_endpoint(&self) -> Result<Uri, Failure> {
         if !is_project(&self.project) {
             let reason = "invalid Pub/Sub project: use the project's id, such as shop-project, and not its display name";

@@ -1,7 +1,9 @@
-//! The task of a subscription: checks or creates it, and receives its messages from a stream of Google's client.
+//! The task of a subscription: checks or creates it, and receives its messages from a stream of Google's
+//! client.
 //!
-//! The client extends the deadline of each delivery, and sends the acknowledgements. It also reopens a broken stream, without a report and
-//! without an end. So the task repeats its check of the subscription, which reveals an outage as well as a changed setting.
+//! The client extends the deadline of each delivery, and sends the acknowledgements. It also reopens a broken
+//! stream, without a report and without an end. So the task repeats its check of the subscription, which
+//! reveals an outage as well as a changed setting.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,10 +27,12 @@ use crate::{PubSubOptions, binding};
 /// Retry delay after a failure, and the shortest time between two checks.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Total size of the unacknowledged deliveries at which Pub/Sub stops sending, as [`HeldDeliveries`] stops receiving.
+/// Total size of the unacknowledged deliveries at which Pub/Sub stops sending, as [`HeldDeliveries`] stops
+/// receiving.
 const MAX_BYTES: i64 = 32 << 20;
 
-/// The receipt of a delivery, for [`PubSubSubscriber`](crate::PubSubSubscriber). If it is dropped, Pub/Sub redelivers the message.
+/// The receipt of a delivery, for [`PubSubSubscriber`](crate::PubSubSubscriber). If it is dropped, Pub/Sub
+/// redelivers the message.
 #[derive(Debug)]
 pub struct PubSubReceipt {
     handler: Handler,
@@ -84,7 +88,8 @@ impl Reader {
         }
     }
 
-    /// Delivers messages until an error occurs. The client keeps extending the deadlines of earlier deliveries after that.
+    /// Delivers messages until an error occurs. The client keeps extending the deadlines of earlier
+    /// deliveries after that.
     async fn follow(&self) -> Result<Infallible, Failure> {
         let options = &self.options;
         let connection = self.link.session(Connection::open(options)).await?;
@@ -94,7 +99,8 @@ impl Reader {
         let stream = connection
             .subscriber
             .subscribe(&name)
-            // By default the client stops extending a deadline after an hour. A message may wait longer for the consumer's database.
+            // By default the client stops extending a deadline after an hour. A message may wait longer for
+            // the consumer's database.
             .set_max_lease(Duration::MAX)
             .set_max_lease_extension(options.redeliver_after)
             .set_max_outstanding_messages(prefetch_limit(options.prefetch) as i64)
@@ -154,7 +160,8 @@ impl Reader {
         }
     }
 
-    /// Creates the subscription, unless it would miss messages. While a topic has no subscription, they wait in their outboxes.
+    /// Creates the subscription, unless it would miss messages. While a topic has no subscription, they wait
+    /// in their outboxes.
     async fn create(&self, connection: &Connection, name: &str, topic: &str) -> Result<(), Failure> {
         let create = create_command(name, topic);
         let existing = connection.subscriptions_of(topic).await;

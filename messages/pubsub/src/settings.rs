@@ -1,8 +1,9 @@
-//! The settings of topics and subscriptions with which Pub/Sub loses or reorders messages that it has confirmed.
+//! The settings of topics and subscriptions with which Pub/Sub loses or reorders messages that it has
+//! confirmed.
 //!
-//! A topic stores nothing: Pub/Sub copies a message to each subscription, and confirms it even if there is none. So a publisher needs one
-//! safe subscription. It accepts unsafe ones beside that, because they may belong to readers with other needs, such as an export. Each
-//! subscriber checks its own.
+//! A topic stores nothing: Pub/Sub copies a message to each subscription, and confirms it even if there is
+//! none. So a publisher needs one safe subscription. It accepts unsafe ones beside that, because they may
+//! belong to readers with other needs, such as an export. Each subscriber checks its own.
 
 use google_cloud_gax::error::rpc::Code;
 use google_cloud_pubsub::model::{ExpirationPolicy, Subscription};
@@ -67,7 +68,8 @@ pub(crate) fn check_subscription(subscription: &Subscription, topic: &str) -> Re
     let name = &subscription.name;
     let create = create_command("NAME", topic);
     let lasts = |policy: &ExpirationPolicy| policy.ttl.as_ref().is_none_or(|period| period.seconds() == 0);
-    // Only the ids are compared, because Pub/Sub may name a project by its id where the options have its number.
+    // Only the ids are compared, because Pub/Sub may name a project by its id where the options have its
+    // number.
     let is_attached =
         !subscription.detached && subscription.topic.rsplit('/').next() == topic.rsplit('/').next();
     let rules = [

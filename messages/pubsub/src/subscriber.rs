@@ -8,8 +8,9 @@ use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 use crate::PubSubOptions;
 use crate::reader::{PubSubReceipt, Reader};
 
-/// Receives the messages of a subscription. The processes of a service share them, and each key keeps its order: Pub/Sub gives a key to
-/// another process only when its delivered messages are acknowledged, or redelivers them first.
+/// Receives the messages of a subscription. The processes of a service share them, and each key keeps its
+/// order: Pub/Sub gives a key to another process only when its delivered messages are acknowledged, or
+/// redelivers them first.
 ///
 /// The subscriber extends the deadline of a delivery until it is acknowledged, or its receipt is dropped.
 #[derive(Debug)]
@@ -19,8 +20,8 @@ pub struct PubSubSubscriber {
 }
 
 impl PubSubSubscriber {
-    /// Begins to receive the messages of a topic. Each service needs its own `subscription` for each topic, such as `billing-orders`. If it
-    /// is missing and the topic has no other, the subscriber creates it.
+    /// Begins to receive the messages of a topic. Each service needs its own `subscription` for each topic,
+    /// such as `billing-orders`. If it is missing and the topic has no other, the subscriber creates it.
     ///
     /// # Panics
     ///
@@ -43,7 +44,8 @@ impl Subscriber for PubSubSubscriber {
         self.deliveries.receive().await
     }
 
-    /// Google's client sends acknowledgements in batches, ten times a second, and reports no failure. A lost one causes a redelivery.
+    /// Google's client sends acknowledgements in batches, ten times a second, and reports no failure. A lost
+    /// one causes a redelivery.
     async fn acknowledge(&mut self, receipts: Vec<PubSubReceipt>) -> Result<(), SubscribeError> {
         receipts.into_iter().for_each(PubSubReceipt::acknowledge);
         Ok(())

@@ -1,5 +1,5 @@
-//! Measures how fast a relay sends an outbox to a local RabbitMQ server: `cargo run --release -p unanimo-messages-rabbitmq
-//! --example rabbitmq_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! Measures how fast a relay sends an outbox to a local RabbitMQ server: `cargo run --release -p
+//! unanimo-messages-rabbitmq --example rabbitmq_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;

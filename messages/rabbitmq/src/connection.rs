@@ -1,7 +1,7 @@
 //! A connection that is closed when it is dropped.
 //!
-//! The client closes a connection only after all its channels, and a cancelled or failed call can leak a channel. With a consumer on that
-//! channel, the server would deliver messages that are never acknowledged.
+//! The client closes a connection only after all its channels, and a cancelled or failed call can leak a
+//! channel. With a consumer on that channel, the server would deliver messages that are never acknowledged.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use unanimo_messages::broker::Failure;
 
 use crate::failure;
 
-/// Timeout of the reply to a close. The client stops its heartbeat when it begins to close, so it would wait forever for a frozen server.
+/// Timeout of the reply to a close. The client stops its heartbeat when it begins to close, so it would wait
+/// forever for a frozen server.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Connection {
@@ -52,8 +53,9 @@ impl Connection {
         self.status().connected() && !self.is_broken.load(Ordering::Relaxed)
     }
 
-    /// Opens a channel. An error here is never the fault of the current message or queue: the client stores the error with which the server
-    /// closed a channel, and returns that error again whenever it reuses the channel's id.
+    /// Opens a channel. An error here is never the fault of the current message or queue: the client stores
+    /// the error with which the server closed a channel, and returns that error again whenever it reuses the
+    /// channel's id.
     pub(crate) async fn channel(&self) -> Result<Channel, Failure> {
         self.create_channel().await.map_err(|error| self.give_up(&error))
     }
@@ -64,8 +66,9 @@ impl Connection {
         failure::of_connection(error)
     }
 
-    /// Keeps the consumer until the connection is closed. Dropping it earlier would send `basic.cancel`, which activates the queue's next
-    /// consumer without requeuing the unacknowledged messages. Later messages would overtake them.
+    /// Keeps the consumer until the connection is closed. Dropping it earlier would send `basic.cancel`,
+    /// which activates the queue's next consumer without requeuing the unacknowledged messages. Later
+    /// messages would overtake them.
     pub(crate) fn keep(&mut self, consumer: Consumer) {
         self.consumer = Some(consumer);
     }
@@ -94,8 +97,8 @@ impl Drop for Connection {
         let (closing, abort) = (self.close(), self.abort.clone());
         self.runtime.spawn(async move {
             closing.await;
-            // Gives an earlier close time to finish, then aborts the socket: without a reply to the close, the client would keep its thread
-            // and its socket forever.
+            // Gives an earlier close time to finish, then aborts the socket: without a reply to the close,
+            // the client would keep its thread and its socket forever.
             sleep(CLOSE_TIMEOUT).await;
             abort.cancel();
         });

@@ -1,7 +1,8 @@
 //! Messages through RabbitMQ, over AMQP 0.9.1.
 //!
-//! [`RabbitMqPublisher`] confirms a message once all its queues have stored it. [`RabbitMqSubscriber`] consumes a queue, with at-least-once
-//! delivery. Both connect at their first use, and reconnect after a lost connection.
+//! [`RabbitMqPublisher`] confirms a message once all its queues have stored it. [`RabbitMqSubscriber`]
+//! consumes a queue, with at-least-once delivery. Both connect at their first use, and reconnect after a lost
+//! connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -19,8 +20,8 @@
 //! # }
 //! ```
 //!
-//! Both declare a missing queue, and refuse one that can lose or reorder messages. Left out: exchanges and bindings, which are the
-//! operator's task.
+//! Both declare a missing queue, and refuse one that can lose or reorder messages. Left out: exchanges and
+//! bindings, which are the operator's task.
 
 #![allow(
     clippy::result_large_err,

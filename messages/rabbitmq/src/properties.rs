@@ -1,4 +1,5 @@
-//! Converts messages to AMQP 0.9.1. CloudEvents defines a binding only for AMQP 1.0; its application properties become headers here.
+//! Converts messages to AMQP 0.9.1. CloudEvents defines a binding only for AMQP 1.0; its application
+//! properties become headers here.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
@@ -39,8 +40,8 @@ const OVERHEAD: usize = 1024;
 /// Bytes of each header beyond its name and value: their lengths, and its type.
 const HEADER_OVERHEAD: usize = 6;
 
-/// The properties and headers of a message. They have to fit into one frame, because the server closes the connection for a
-/// larger one.
+/// The properties and headers of a message. They have to fit into one frame, because the server closes the
+/// connection for a larger one.
 pub(crate) fn write(message: &Message, frame_max: usize) -> Result<BasicProperties, Failure> {
     let headers = message.headers(PREFIX);
     let length: usize = headers
@@ -128,20 +129,24 @@ pub(crate) fn read(delivery: Delivery) -> Result<Message, Unreadable> {
         None => raw.parse(PREFIX),
         Some(reason) => Err(raw.reject(PREFIX, reason)),
     };
-    // AMQP has no position of a delivery. Its substitute is computed only here, because it reads the whole payload.
+    // AMQP has no position of a delivery. Its substitute is computed only here, because it reads the whole
+    // payload.
     parsed.map_err(|unreadable| Unreadable {
         id: match id {
-            // Producers choose their ids independently, so the id alone would make another producer's message count as a duplicate.
+            // Producers choose their ids independently, so the id alone would make another producer's message
+            // count as a duplicate.
             Some(id) => format!("{id} {:016x}", hash(&unreadable.payload)),
-            // The message has no id. A hash of the content is unsuitable: another message with equal content would count as a duplicate,
-            // and be lost. With a random id, the only risk is that a redelivery becomes a second dead letter.
+            // The message has no id. A hash of the content is unsuitable: another message with equal content
+            // would count as a duplicate, and be lost. With a random id, the only risk is that a redelivery
+            // becomes a second dead letter.
             None => Uuid::now_v7().to_string(),
         },
         ..unreadable
     })
 }
 
-/// A value in the string encoding of CloudEvents, in which binary data is Base64. None for a table or an array.
+/// A value in the string encoding of CloudEvents, in which binary data is Base64. None for a table or an
+/// array.
 fn to_text(value: &AMQPValue) -> Option<String> {
     let decode =
         |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| BASE64_STANDARD.encode(bytes), str::to_owned);
@@ -168,7 +173,8 @@ fn to_text(value: &AMQPValue) -> Option<String> {
     })
 }
 
-/// The hash may change between Rust releases, which at worst stores a redelivered message as a second dead letter.
+/// The hash may change between Rust releases, which at worst stores a redelivered message as a second dead
+/// letter.
 fn hash(payload: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(payload);

@@ -26,12 +26,12 @@ const CHANNELS: u16 = 256;
 /// Interval at which a waiting `publish` checks whether the server has blocked the connection.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Wait before the first message to a new queue. With Mnesia the server keeps a declaration in a buffer for two seconds, and if it is
-/// killed in that time, it loses the queue with its confirmed messages.
+/// Wait before the first message to a new queue. With Mnesia the server keeps a declaration in a buffer for
+/// two seconds, and if it is killed in that time, it loses the queue with its confirmed messages.
 const DECLARATION_DELAY: Duration = Duration::from_secs(3);
 
-/// Publishes to an exchange. With the default exchange it declares or checks the queue of each topic first. One connection carries up to
-/// 256 messages at a time.
+/// Publishes to an exchange. With the default exchange it declares or checks the queue of each topic first.
+/// One connection carries up to 256 messages at a time.
 pub struct RabbitMqPublisher {
     target: Target,
     exchange: String,
@@ -41,8 +41,9 @@ pub struct RabbitMqPublisher {
 
 /// A connection and its idle channels.
 ///
-/// If a message is unroutable, the server sends it back (`basic.return`), and then confirms it like any other. The return does not identify
-/// its publish, so each channel has only one message in flight. An error that closes a channel also affects only that message.
+/// If a message is unroutable, the server sends it back (`basic.return`), and then confirms it like any
+/// other. The return does not identify its publish, so each channel has only one message in flight. An error
+/// that closes a channel also affects only that message.
 #[derive(Clone)]
 struct ChannelPool {
     connection: Arc<Connection>,

@@ -1,9 +1,10 @@
 //! Declares a queue, or checks that the existing one neither loses nor reorders messages.
 //!
-//! AMQP cannot read the settings of a queue. But the server rejects a declaration that differs from the existing queue, and names the first
-//! difference. So the check begins with the declaration that the library prefers, and adopts one difference after the other, until a
-//! setting is unsafe or the server agrees. Only that agreement proves a queue safe, so a misread reply cannot let an unsafe one pass. No
-//! unsafe declaration is ever sent, because it would bring back a queue that an operator has just deleted.
+//! AMQP cannot read the settings of a queue. But the server rejects a declaration that differs from the
+//! existing queue, and names the first difference. So the check begins with the declaration that the library
+//! prefers, and adopts one difference after the other, until a setting is unsafe or the server agrees. Only
+//! that agreement proves a queue safe, so a misread reply cannot let an unsafe one pass. No unsafe
+//! declaration is ever sent, because it would bring back a queue that an operator has just deleted.
 //!
 //! Left out: policies, which AMQP does not show.
 
@@ -81,7 +82,8 @@ pub(crate) async fn declare(
     refuse_setting("unchecked_queue", &problem).map(|()| Queue::default())
 }
 
-/// Sends a declaration on a channel of its own, because a rejection closes the channel. The inner error is the server's answer.
+/// Sends a declaration on a channel of its own, because a rejection closes the channel. The inner error is
+/// the server's answer.
 async fn send(
     connection: &Connection,
     name: &ShortString,
@@ -121,8 +123,9 @@ fn unchecked(error: &lapin::Error, queue: &str) -> Result<Queue, Failure> {
 /// The flags and arguments of a queue, by the names that the server's replies have for them.
 struct Declaration {
     settings: BTreeMap<String, AMQPValue>,
-    /// RabbitMQ 4 drops a message of a quorum queue after 20 deliveries, unless the limit is negative. Earlier versions have no default
-    /// limit, and with a negative one they drop a message at its first redelivery.
+    /// RabbitMQ 4 drops a message of a quorum queue after 20 deliveries, unless the limit is negative.
+    /// Earlier versions have no default limit, and with a negative one they drop a message at its first
+    /// redelivery.
     has_default_limit: bool,
 }
 
@@ -176,14 +179,15 @@ impl Declaration {
         arguments
     }
 
-    /// Adopts the difference that a reply names, as in `inequivalent arg 'x-expires' for queue …: received none but current is the value
-    /// '60000' of type 'long'`. False if it names none.
+    /// Adopts the difference that a reply names, as in `inequivalent arg 'x-expires' for queue …: received
+    /// none but current is the value '60000' of type 'long'`. False if it names none.
     fn adopt(&mut self, reply: &str) -> bool {
         let name = reply.split_once("inequivalent arg '");
         let Some((name, _)) = name.and_then(|(_, rest)| rest.split_once('\'')) else {
             return false;
         };
-        // The server cuts a reply to 255 bytes, so after a long name the value is missing. The usual one is tried then.
+        // The server cuts a reply to 255 bytes, so after a long name the value is missing. The usual one is
+        // tried then.
         let current = reply.rsplit_once(" but current is ");
         let current = current.and_then(|(_, current)| parse_value(current));
         let current = match (name, current) {
@@ -268,7 +272,8 @@ impl Declaration {
     }
 }
 
-/// Parses `the value '7' of type 'long'`, or `'7'`. The server treats all integer types as equal. None for `none`.
+/// Parses `the value '7' of type 'long'`, or `'7'`. The server treats all integer types as equal. None for
+/// `none`.
 fn parse_value(current: &str) -> Option<AMQPValue> {
     let (_, quoted) = current.split_once('\'')?;
     let (value, kind) = match current.starts_with("the value") {

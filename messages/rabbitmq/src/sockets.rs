@@ -1,5 +1,5 @@
-//! Sockets for the AMQP client, built on tokio and rustls, because the client's own TLS needs dozens of crates, and supports obsolete
-//! ciphers.
+//! Sockets for the AMQP client, built on tokio and rustls, because the client's own TLS needs dozens of
+//! crates, and supports obsolete ciphers.
 
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
@@ -63,7 +63,8 @@ impl Reactor for Sockets {
     }
 }
 
-/// The first bytes from the server, with its `connection.start`. That has the server's version, which the client does not pass on.
+/// The first bytes from the server, with its `connection.start`. That has the server's version, which the
+/// client does not pass on.
 #[derive(Clone, Default)]
 pub(crate) struct Greeting(Arc<Mutex<Vec<u8>>>);
 
@@ -73,7 +74,8 @@ impl Greeting {
 
     /// Zero if the server does not tell it.
     pub(crate) fn major_version(&self) -> u32 {
-        // The field's name with its length, and the type of a long string. Four bytes with the string's length follow.
+        // The field's name with its length, and the type of a long string. Four bytes with the string's
+        // length follow.
         const FIELD: &[u8] = b"\x07versionS";
         let bytes = self.bytes();
         let at = bytes.windows(FIELD.len()).position(|window| window == FIELD);
@@ -96,7 +98,8 @@ impl Greeting {
     }
 }
 
-/// A socket whose reads fail once `abort` is cancelled. The error ends the client's thread, which closes the socket.
+/// A socket whose reads fail once `abort` is cancelled. The error ends the client's thread, which closes the
+/// socket.
 pub(crate) fn abortable(
     transport: Box<dyn Transport>,
     abort: CancellationToken,

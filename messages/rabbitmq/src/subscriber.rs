@@ -21,16 +21,18 @@ use crate::properties::{self, to_short_string};
 use crate::queue;
 use crate::target::{Target, UrlError};
 
-/// Interval at which a waiting subscription checks its connection, because the client may not report a connection that is lost while the
-/// subscription begins.
+/// Interval at which a waiting subscription checks its connection, because the client may not report a
+/// connection that is lost while the subscription begins.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time that a delivery may stay unacknowledged, in milliseconds: 49 days, which every timer of Erlang can hold. At this timeout
-/// RabbitMQ 4.3 requeues only the overdue message and activates the next consumer, which then overtakes the other unacknowledged ones.
-/// Earlier versions ignore the argument, and requeue all messages at their own timeout.
+/// The time that a delivery may stay unacknowledged, in milliseconds: 49 days, which every timer of Erlang
+/// can hold. At this timeout RabbitMQ 4.3 requeues only the overdue message and activates the next consumer,
+/// which then overtakes the other unacknowledged ones. Earlier versions ignore the argument, and requeue all
+/// messages at their own timeout.
 const CONSUMER_TIMEOUT: u32 = u32::MAX;
 
-/// Consumes a queue, which it declares or checks at each connection. Of several subscribers one receives, and the others stand by.
+/// Consumes a queue, which it declares or checks at each connection. Of several subscribers one receives, and
+/// the others stand by.
 pub struct RabbitMqSubscriber {
     target: Arc<Target>,
     queue: String,
@@ -40,10 +42,11 @@ pub struct RabbitMqSubscriber {
     subscription: Option<Subscription>,
 }
 
-/// The receipt of a delivery. It is valid only for the channel of the delivery, because a later channel may use the same delivery tag for
-/// another message.
+/// The receipt of a delivery. It is valid only for the channel of the delivery, because a later channel may
+/// use the same delivery tag for another message.
 ///
-/// If it is dropped, the message counts against `prefetch` until the subscription ends, and is redelivered only then.
+/// If it is dropped, the message counts against `prefetch` until the subscription ends, and is redelivered
+/// only then.
 #[derive(Debug)]
 pub struct RabbitMqReceipt(lapin::Acker);
 
@@ -110,7 +113,8 @@ impl Subscription {
         );
         let consuming = consume(&channel, name.clone(), prefetch, exclusive, arguments);
         let mut consumer = target.with_timeout(consuming).await?;
-        // RabbitMQ 4.3 has no timeout for a classic queue, and rejects the argument there. The type of an unchecked queue is unknown.
+        // RabbitMQ 4.3 has no timeout for a classic queue, and rejects the argument there. The type of an
+        // unchecked queue is unknown.
         let reply = consumer.as_ref().err().and_then(failure::reply);
         if matches!(
             reply,

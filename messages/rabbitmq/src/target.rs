@@ -44,7 +44,8 @@ pub enum UrlError {
         /// The reason that the URL is malformed.
         reason: String,
     },
-    /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with a question mark.
+    /// The URL has an unknown setting. The text does not quote it, because it may be part of a password with
+    /// a question mark.
     #[error(
         "the RabbitMQ URL has an unknown setting after its question mark. The known ones are cacertfile, certfile, keyfile, {}",
         SETTINGS.join(", ")
@@ -59,7 +60,8 @@ pub enum UrlError {
 pub(crate) struct Target {
     /// At least one. They differ only in host and port.
     nodes: Vec<AMQPUri>,
-    /// The node that is tried first: the one after that of the last connection, which may accept connections and still be of no use.
+    /// The node that is tried first: the one after that of the last connection, which may accept connections
+    /// and still be of no use.
     next: AtomicUsize,
     tls: TlsFiles,
     password_file: Option<PathBuf>,
@@ -107,8 +109,8 @@ impl Target {
         self.nodes.len() > 1
     }
 
-    /// Connects to the first node that accepts. Boxed, so that the client's generic IO loop is compiled here, and not again in each program
-    /// that connects.
+    /// Connects to the first node that accepts. Boxed, so that the client's generic IO loop is compiled here,
+    /// and not again in each program that connects.
     pub(crate) fn connect(&self) -> BoxFuture<'_, Result<Connection, Failure>> {
         Box::pin(async {
             let (first, count) = (self.next.load(Ordering::Relaxed), self.nodes.len());
@@ -188,7 +190,8 @@ fn parse_nodes(url: &str) -> Result<Vec<AMQPUri>, String> {
         }
         let mut node: AMQPUri = format!("{before}{host}{after}").parse()?;
         node.query.heartbeat.get_or_insert(HEARTBEAT_SECONDS);
-        // By the specification a final slash names a virtual host with an empty name, but its author means the default one.
+        // By the specification a final slash names a virtual host with an empty name, but its author means
+        // the default one.
         if node.vhost.is_empty() {
             node.vhost.push('/');
         }

@@ -1,5 +1,6 @@
-//! Measures how fast a relay sends an outbox to a local Redis server, which fsyncs each message before it confirms:
-//! `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! Measures how fast a relay sends an outbox to a local Redis server, which fsyncs each message before it
+//! confirms: `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]]
+//! [--loads] [--json]`
 
 #[path = "../../examples/rates/mod.rs"]
 mod rates;

@@ -1,5 +1,5 @@
-//! Converts messages to entries of a stream, and back. CloudEvents has no binding for Redis, so the fields are named like the headers of
-//! the HTTP binding.
+//! Converts messages to entries of a stream, and back. CloudEvents has no binding for Redis, so the fields
+//! are named like the headers of the HTTP binding.
 
 use std::fmt;
 
@@ -101,8 +101,8 @@ impl Entry {
         fields.map(|(name, value)| name.len() + value.len()).sum()
     }
 
-    /// Parses a message written by this library, or by another producer that follows CloudEvents. None if the entry was deleted from the
-    /// stream.
+    /// Parses a message written by this library, or by another producer that follows CloudEvents. None if the
+    /// entry was deleted from the stream.
     pub(crate) fn message(self, topic: &str) -> Option<Result<Message, Unreadable>> {
         let mut fields = self.fields?;
         let data = fields.iter().position(|(name, _)| name == DATA);

@@ -1,7 +1,8 @@
 //! Messages through Redis streams.
 //!
-//! [`RedisPublisher`] returns when a stream has stored a message. [`RedisSubscriber`] reads a stream as a consumer group, in the order of
-//! the stream, with at-least-once delivery. Both connect at their first use, and reconnect after a lost connection.
+//! [`RedisPublisher`] returns when a stream has stored a message. [`RedisSubscriber`] reads a stream as a
+//! consumer group, in the order of the stream, with at-least-once delivery. Both connect at their first use,
+//! and reconnect after a lost connection.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -21,14 +22,15 @@
 //!
 //! # Durability
 //!
-//! The publisher needs a server with `appendonly yes`, `appendfsync always`, and no eviction policy `allkeys-*`. Until then messages wait
-//! in the outbox, as they do while the server is full. After a failover, messages that were not replicated yet are missing.
+//! The publisher needs a server with `appendonly yes`, `appendfsync always`, and no eviction policy
+//! `allkeys-*`. Until then messages wait in the outbox, as they do while the server is full. After a
+//! failover, messages that were not replicated yet are missing.
 //!
-//! This crate never trims a stream: consumed messages stay until the operator removes them with `XTRIM`. If that removes unconsumed ones,
-//! the subscriber stops, and names the command that lets it continue.
+//! This crate never trims a stream: consumed messages stay until the operator removes them with `XTRIM`. If
+//! that removes unconsumed ones, the subscriber stops, and names the command that lets it continue.
 //!
-//! Left out: Redis Cluster, Sentinel, and sharing a topic between the processes of a service, which would process its messages out of
-//! order.
+//! Left out: Redis Cluster, Sentinel, and sharing a topic between the processes of a service, which would
+//! process its messages out of order.
 
 #![allow(
     clippy::result_large_err,

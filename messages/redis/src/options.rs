@@ -9,23 +9,27 @@ use unanimo_messages::broker::Start;
 /// Connection, publisher and subscriber options for Redis.
 #[derive(Clone)]
 pub struct RedisOptions {
-    /// `rediss://user:password@host:port/database`, whose server certificate is checked. `redis:` is plain text.
+    /// `rediss://user:password@host:port/database`, whose server certificate is checked. `redis:` is plain
+    /// text.
     pub url: String,
     /// Whether `redis:` may name another machine. Default `false`.
     pub allow_plain_text: bool,
-    /// A file with the password, which is read for each new connection, so that a password change needs no restart. Default none.
+    /// A file with the password, which is read for each new connection, so that a password change needs no
+    /// restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and with
-    /// `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection. Default none.
+    /// A folder with the trusted CA certificates in `ca.crt` (default: those of the operating system), and
+    /// with `tls.crt` and `tls.key` if the server asks for a certificate. It is read for each new connection.
+    /// Default none.
     pub certificates: Option<PathBuf>,
     /// Timeout of a publish, until the server confirms that it has stored the message. Default 30 s.
     pub confirm_timeout: Duration,
-    /// Where a consumer group starts if it is new to the server and the stream already has messages. Default none: the subscription
-    /// is refused.
+    /// Where a consumer group starts if it is new to the server and the stream already has messages. Default
+    /// none: the subscription is refused.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s; clamped to between 1 s and a year.
+    /// Time until the unacknowledged messages of a dead process are redelivered. Default 5 s; clamped to
+    /// between 1 s and a year.
     pub redeliver_after: Duration,
 }
 

@@ -18,8 +18,8 @@ const LIMITS: [&str; 2] = ["proto-max-bulk-len", "client-query-buffer-limit"];
 /// The lowest value that Redis accepts for either of the [`LIMITS`].
 const LOWEST_MAX_PAYLOAD: usize = 1024 * 1024;
 
-/// Publishes to the stream that has the name of a message's topic, and creates the stream if it is missing. It publishes nothing to a
-/// server whose settings can lose confirmed messages.
+/// Publishes to the stream that has the name of a message's topic, and creates the stream if it is missing.
+/// It publishes nothing to a server whose settings can lose confirmed messages.
 #[derive(Debug)]
 pub struct RedisPublisher {
     options: RedisOptions,
@@ -41,9 +41,11 @@ impl RedisPublisher {
         Ok(connection)
     }
 
-    /// After a failed publish, returns the name and value of a limit that the payload exceeds. None if `CONFIG GET` is unavailable.
+    /// After a failed publish, returns the name and value of a limit that the payload exceeds. None if
+    /// `CONFIG GET` is unavailable.
     ///
-    /// The publish error itself does not name the cause, because the server closes the connection while the payload is being sent.
+    /// The publish error itself does not name the cause, because the server closes the connection while the
+    /// payload is being sent.
     async fn exceeded_limit(&self, error: &RedisError, size: usize) -> Option<(&'static str, usize)> {
         let may_be_size = error.code().is_none_or(|code| code == "ERR");
         if size <= LOWEST_MAX_PAYLOAD || !may_be_size {

@@ -1,4 +1,5 @@
-//! The task of a subscription: reads the stream in order, and extends the deadlines of unacknowledged messages.
+//! The task of a subscription: reads the stream in order, and extends the deadlines of unacknowledged
+//! messages.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -17,21 +17,26 @@ local function fields(list)
 end
 ";
 
-/// Takes the next messages, but none while another process has unacknowledged ones, because two processes would handle the messages of a
-/// key out of order. Overdue messages, such as those of a crashed process, come first. Their deadlines may not expire in stream order, so
-/// the script takes no message until all deadlines of the other process have passed.
+/// Takes the next messages, but none while another process has unacknowledged ones, because two processes
+/// would handle the messages of a key out of order. Overdue messages, such as those of a crashed process,
+/// come first. Their deadlines may not expire in stream order, so the script takes no message until all
+/// deadlines of the other process have passed.
 ///
-/// This process may own a message above the highest id that it has received, because the reply to a call on an earlier connection was
-/// lost. The script then considers only that message, and the earlier ones that another process has taken over, which come first.
+/// This process may own a message above the highest id that it has received, because the reply to a call on
+/// an earlier connection was lost. The script then considers only that message, and the earlier ones that
+/// another process has taken over, which come first.
 ///
-/// The script reads messages one by one, because it has to limit the size of its reply, and learns a message's size only by reading it. If
-/// a reply were too large for the connection, the reader would request the same messages repeatedly. The script avoids `XAUTOCLAIM`, which
-/// in Redis 6.2 omits the id of a removed message.
+/// The script reads messages one by one, because it has to limit the size of its reply, and learns a
+/// message's size only by reading it. If a reply were too large for the connection, the reader would request
+/// the same messages repeatedly. The script avoids `XAUTOCLAIM`, which in Redis 6.2 omits the id of a removed
+/// message.
 ///
-/// The script takes no message that follows a lost one, and leaves the evidence in place, so that every process stops until an operator
-/// acts. A pending message is lost if the stream no longer has it; `XCLAIM` would forget it, so the script looks first. Unread messages are
-/// lost if the stream has removed more messages than the group has read, which Redis counts from version 7 on. Some versions neither log
-/// nor replicate the group's counter, so the script sets it after each read, and corrects it whenever the group has read everything.
+/// The script takes no message that follows a lost one, and leaves the evidence in place, so that every
+/// process stops until an operator acts. A pending message is lost if the stream no longer has it; `XCLAIM`
+/// would forget it, so the script looks first. Unread messages are lost if the stream has removed more
+/// messages than the group has read, which Redis counts from version 7 on. Some versions neither log nor
+/// replicate the group's counter, so the script sets it after each read, and corrects it whenever the group
+/// has read everything.
 const TAKE: &str = r"
 local function decrement(digits)
     local head, digit, zeros = string.match(digits, '^(%d-)([1-9])(0*)$')
@@ -168,7 +173,8 @@ pub(crate) enum TakeReply {
     Entries(Vec<Entry>),
     /// Pending messages were removed from the stream. Holds their ids, separated by spaces.
     PendingLost(String),
-    /// At least `count` messages after the id `last` were removed before the group read them. The stream has removed `removed` in all.
+    /// At least `count` messages after the id `last` were removed before the group read them. The stream has
+    /// removed `removed` in all.
     UnreadLost {
         count: String,
         last: String,

@@ -14,7 +14,8 @@ use unanimo_messages::broker::{Failure, Session, Transport, check_plain_text, co
 
 use crate::RedisOptions;
 
-/// Timeout of a connection attempt. It includes the DNS lookup, which takes five seconds if the first name server is dead.
+/// Timeout of a connection attempt. It includes the DNS lookup, which takes five seconds if the first name
+/// server is dead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum duration of a blocking read.
@@ -44,7 +45,8 @@ impl Connection {
         };
         // Forces RESP2, whatever the URL selects, because this crate parses replies in that format.
         let mut handshake = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
-        // The client would pipeline `CLIENT SETINFO`, and then lose the error with which the server closes a new connection.
+        // The client would pipeline `CLIENT SETINFO`, and then lose the error with which the server closes a
+        // new connection.
         handshake = handshake.set_skip_set_lib_name();
         if let Some(password) = password(options.password_file.as_deref()).await? {
             handshake = handshake.set_password(password);
@@ -59,7 +61,8 @@ impl Connection {
         let opening = async {
             let socket = connect(host, *port, tls).await?;
             let connection = Self::start(&address, socket, &handshake, settings).await?;
-            // If a required password is missing, the server accepts the connection, but refuses the first command.
+            // If a required password is missing, the server accepts the connection, but refuses the first
+            // command.
             connection.run(&redis::cmd("PING")).await?;
             Ok::<_, RedisError>(connection)
         };
@@ -93,11 +96,12 @@ impl Connection {
     }
 
     pub(crate) async fn run(&self, command: &Cmd) -> Result<Value, RedisError> {
-        // A cancelled command retires the connection, too: a caller with a shorter timeout than the connection's would otherwise retry on
-        // a dead connection forever.
+        // A cancelled command retires the connection, too: a caller with a shorter timeout than the
+        // connection's would otherwise retry on a dead connection forever.
         let retire = self.retired.clone().drop_guard();
         let done = command.query_async(&mut self.commands.clone()).await;
-        // After a failover the former primary keeps its connections open, and only a new connection can reach the new primary.
+        // After a failover the former primary keeps its connections open, and only a new connection can reach
+        // the new primary.
         let is_lost = |error: &RedisError| {
             error.is_timeout() || error.is_unrecoverable_error() || error.code() == Some("READONLY")
         };
@@ -121,7 +125,8 @@ impl RedisOptions {
     /// The server, and whether it is called with TLS.
     fn target(&self) -> Result<(ConnectionInfo, bool), Failure> {
         let secure = self.url.strip_prefix("rediss://");
-        // Hides `rediss:` from the client, because the client's own TLS panics in a program with several cryptographic providers.
+        // Hides `rediss:` from the client, because the client's own TLS panics in a program with several
+        // cryptographic providers.
         let url = secure.map_or(self.url.clone(), |rest| format!("redis://{rest}"));
         // Discards the parser's error, which may quote the password.
         let info = url.into_connection_info().map_err(|_| bad_url())?;
@@ -155,7 +160,8 @@ fn connect_failure(error: &RedisError, address: &str) -> Failure {
         Some("ERR") if says("without any password configured") => Failure::Refused(format!(
             "Redis at {address} has no password: set requirepass, or connect without a password"
         )),
-        // Only the code is shown, because a server that does not support AUTH quotes the command's arguments, including the password.
+        // Only the code is shown, because a server that does not support AUTH quotes the command's arguments,
+        // including the password.
         Some(code) if error.kind() == ErrorKind::AuthenticationFailed => Failure::Refused(format!(
             "Redis at {address} answered AUTH with {code}: check that it accepts passwords, and runs version 6.2 or later"
         )),

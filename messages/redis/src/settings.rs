@@ -25,7 +25,8 @@ const RULES: [Rule; 3] = [
         loss: "a crash loses all messages since the last snapshot",
         field: Some("aof_enabled"),
     },
-    // With `everysec` the server postpones even the write while an fsync is running, so the death of its process is enough.
+    // With `everysec` the server postpones even the write while an fsync is running, so the death of its
+    // process is enough.
     Rule {
         name: "appendfsync",
         is_safe: |value| value == "always",
@@ -68,7 +69,8 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
     check_first_rewrite(connection).await
 }
 
-/// After `CONFIG SET appendonly yes` the setting shows at once, but a restart finds the log only once its first rewrite has ended.
+/// After `CONFIG SET appendonly yes` the setting shows at once, but a restart finds the log only once its
+/// first rewrite has ended.
 async fn check_first_rewrite(connection: &Connection) -> Result<(), Failure> {
     let info = info(connection).await?;
     let is_rewriting = ["aof_rewrite_in_progress", "aof_rewrite_scheduled"]

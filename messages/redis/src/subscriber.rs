@@ -9,8 +9,8 @@ use crate::RedisOptions;
 use crate::reader::Reader;
 use crate::source::{RedisReceipt, Source};
 
-/// A member of a consumer group with a single active consumer: one member reads the stream in order, and a standby takes over when that
-/// member stops.
+/// A member of a consumer group with a single active consumer: one member reads the stream in order, and a
+/// standby takes over when that member stops.
 ///
 /// The deadline of a delivery is extended until it is acknowledged, or its receipt is dropped.
 #[derive(Debug)]
@@ -20,8 +20,8 @@ pub struct RedisSubscriber {
 }
 
 impl RedisSubscriber {
-    /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes of a service share. The
-    /// subscriber creates the group if it is missing.
+    /// Begins to read the messages of a topic. `name` is the name of the consumer group, which all processes
+    /// of a service share. The subscriber creates the group if it is missing.
     ///
     /// # Panics
     ///

@@ -1,5 +1,6 @@
 //! Measures how fast a relay sends an outbox to a local imitation of SQS, whose own speed limits the rates:
-//! `cargo run --release -p unanimo-messages-sqs --example sqs_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
+//! `cargo run --release -p unanimo-messages-sqs --example sqs_rates -- [SECONDS [BACKLOG]] [--loads]
+//! [--json]`
 
 #[path = "../tests/sqs/client.rs"]
 mod client;

@@ -1,5 +1,5 @@
-//! Checks the client's endpoint, and keeps requests without TLS on this machine. The SDK resolves the endpoint for each request and shows
-//! it only to interceptors, so both checks are interceptors.
+//! Checks the client's endpoint, and keeps requests without TLS on this machine. The SDK resolves the
+//! endpoint for each request and shows it only to interceptors, so both checks are interceptors.
 
 use std::sync::{Arc, OnceLock};
 
@@ -24,8 +24,8 @@ impl SqsOptions {
         Self { client, ..self }
     }
 
-    /// Checks the endpoint with a request that stops before it is signed. It has dummy credentials, because loading the real ones may need
-    /// the network.
+    /// Checks the endpoint with a request that stops before it is signed. It has dummy credentials, because
+    /// loading the real ones may need the network.
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let probe = Probe::default();
         let config = self.client.config().to_builder();

@@ -1,4 +1,5 @@
-//! Converts messages to SQS. CloudEvents has no binding for SQS, so the attributes are named like the headers of the HTTP binding.
+//! Converts messages to SQS. CloudEvents has no binding for SQS, so the attributes are named like the headers
+//! of the HTTP binding.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +14,8 @@ use unanimo_messages::{Mark, Message, RawMessage, Unreadable};
 
 const SUBJECT: &str = "ce-subject";
 
-/// The encoding of a payload that is not plain text. The attribute is from CloudEvents 0.3, which defined it for text-only transports.
+/// The encoding of a payload that is not plain text. The attribute is from CloudEvents 0.3, which defined it
+/// for text-only transports.
 const ENCODING: &str = "ce-datacontentencoding";
 const BASE64: &str = "base64";
 /// Placeholder for an empty payload, because SQS refuses an empty body.
@@ -82,7 +84,8 @@ impl Entry {
     }
 }
 
-/// Moves the headers that SQS would refuse, for their names, their empty values or their number, into [`PACKED_HEADERS`].
+/// Moves the headers that SQS would refuse, for their names, their empty values or their number, into
+/// [`PACKED_HEADERS`].
 fn pack(headers: Vec<(String, String)>) -> Result<Vec<(String, String)>, Failure> {
     let (mut own, mut overflow) = (Vec::new(), BTreeMap::new());
     for (name, value) in headers {
@@ -125,7 +128,8 @@ pub(crate) fn read(received: Received, topic: &str) -> Result<Message, Unreadabl
         .map(|(name, attribute)| (name, text(&attribute)))
         .collect();
     let encoding = headers.remove(ENCODING);
-    // Our own groups may be hashes of the key. The placeholder group of keyless messages does not count as a key.
+    // Our own groups may be hashes of the key. The placeholder group of keyless messages does not count as a
+    // key.
     let is_key = |group: &String| *group != accepted_id(headers.get(SUBJECT).map_or("", String::as_str));
     let raw = RawMessage {
         position: received.message_id.unwrap_or_default(),
@@ -177,7 +181,8 @@ fn is_text(text: &str) -> bool {
     text.chars().all(is_accepted)
 }
 
-/// The id of a group or of a message: the text itself, or its hash if it is too long or has characters that SQS refuses.
+/// The id of a group or of a message: the text itself, or its hash if it is too long or has characters that
+/// SQS refuses.
 fn accepted_id(text: &str) -> String {
     let fits = (1..=MAX_ID).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     if fits { text.to_owned() } else { hash(text) }

@@ -1,4 +1,5 @@
-//! Access keys in a file, which is read for each request, so that changed keys need no restart. The SDK reads its own files only once.
+//! Access keys in a file, which is read for each request, so that changed keys need no restart. The SDK reads
+//! its own files only once.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,8 @@
 //! Messages through FIFO queues of Amazon SQS.
 //!
-//! [`SqsPublisher`] returns when a queue has stored a message. [`SqsSubscriber`] receives the messages of a queue, those of each key in
-//! order, with at-least-once delivery. Both use the application's own SQS client, which `aws-config` configures.
+//! [`SqsPublisher`] returns when a queue has stored a message. [`SqsSubscriber`] receives the messages of a
+//! queue, those of each key in order, with at-least-once delivery. Both use the application's own SQS client,
+//! which `aws-config` configures.
 //!
 //! ```no_run
 //! use unanimo_messages::{Publisher as _, Subscriber as _};
@@ -19,7 +20,8 @@
 //! # }
 //! ```
 //!
-//! Left out: creating queues (the operator's task), queues of other accounts, and standard queues (they keep no order).
+//! Left out: creating queues (the operator's task), queues of other accounts, and standard queues (they keep
+//! no order).
 
 #![allow(
     clippy::result_large_err,

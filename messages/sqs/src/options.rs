@@ -15,7 +15,8 @@ const MAX_SECONDS: u64 = 12 * 60 * 60;
 /// Connection, publisher and subscriber options for SQS.
 #[derive(Clone)]
 pub struct SqsOptions {
-    /// The application's SQS client, which determines the region of the queues and renews its own credentials.
+    /// The application's SQS client, which determines the region of the queues and renews its own
+    /// credentials.
     pub client: Client,
     /// Whether the client's endpoint may be an `http:` URL of another machine. Default `false`.
     pub allow_plain_text: bool,
@@ -23,8 +24,8 @@ pub struct SqsOptions {
     pub confirm_timeout: Duration,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,
-    /// The visibility timeout, after which SQS redelivers the unacknowledged messages of a dead process: whole seconds, up to twelve
-    /// hours. Default 30 s.
+    /// The visibility timeout, after which SQS redelivers the unacknowledged messages of a dead process:
+    /// whole seconds, up to twelve hours. Default 30 s.
     pub redeliver_after: Duration,
 }
 
@@ -40,8 +41,9 @@ impl SqsOptions {
         }
     }
 
-    /// Replaces the client's credentials by the access key in a file: `ACCESS_KEY_ID:SECRET_ACCESS_KEY`, and `:SESSION_TOKEN` for a
-    /// temporary one. The file is read for each request, so that a changed key needs no restart.
+    /// Replaces the client's credentials by the access key in a file: `ACCESS_KEY_ID:SECRET_ACCESS_KEY`, and
+    /// `:SESSION_TOKEN` for a temporary one. The file is read for each request, so that a changed key needs
+    /// no restart.
     #[must_use]
     pub fn key_file(self, file: impl Into<PathBuf>) -> Self {
         let config = self.client.config().to_builder();

@@ -10,8 +10,8 @@ use crate::entry::Entry;
 use crate::queue::{self, Queue};
 use crate::settings::{self, CHECK_INTERVAL, Role};
 
-/// Publishes each message to the queue named after its topic, with the suffix `.fifo`, unless its attributes can lose or reorder messages.
-/// SQS deduplicates messages for five minutes.
+/// Publishes each message to the queue named after its topic, with the suffix `.fifo`, unless its attributes
+/// can lose or reorder messages. SQS deduplicates messages for five minutes.
 #[derive(Debug)]
 pub struct SqsPublisher {
     options: SqsOptions,

@@ -30,8 +30,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(crate) struct Reader {
     source: Arc<Source>,
     deliveries: DeliverySender<SqsReceipt>,
-    /// The idempotency key of the next request. If a reply was lost, SQS replays it to a retry with this key. With a new key, the messages
-    /// of the lost reply would stay invisible until their deadline.
+    /// The idempotency key of the next request. If a reply was lost, SQS replays it to a retry with this key.
+    /// With a new key, the messages of the lost reply would stay invisible until their deadline.
     request: Uuid,
 }
 
@@ -90,8 +90,8 @@ impl Reader {
                 .customize()
                 .config_override(Config::builder().timeout_config(timeouts.clone()));
             let received = receive.send().await;
-            // SQS rejects an idempotency key once a message of the lost reply has been deleted or had its deadline extended. A rejected key
-            // is replaced, because SQS retains it for five minutes.
+            // SQS rejects an idempotency key once a message of the lost reply has been deleted or had its
+            // deadline extended. A rejected key is replaced, because SQS retains it for five minutes.
             let may_replay = matches!(&received, Err(error) if error.code() != Some("InvalidParameterValue"));
             if !may_replay {
                 self.request = Uuid::now_v7();
@@ -108,7 +108,8 @@ impl Reader {
             return;
         };
         let bytes = received.body.as_ref().map_or(0, String::len);
-        // Skips a message that this process still holds, which SQS redelivers if its deadline was extended too late.
+        // Skips a message that this process still holds, which SQS redelivers if its deadline was extended
+        // too late.
         let Some(hold) = self.source.held.hold(id.clone(), handle.clone(), bytes) else {
             return;
         };
@@ -132,7 +133,8 @@ async fn extend_deadlines(source: &Source) {
         };
         match extended {
             Ok(()) => {}
-            // Warns once, because no other call reveals that the role lacks the permission to extend visibility timeouts.
+            // Warns once, because no other call reveals that the role lacks the permission to extend
+            // visibility timeouts.
             Err(Failure::Refused(error)) if !has_warned => {
                 has_warned = true;
                 tracing::warn!(topic = source.topic, %error, "cannot extend visibility timeouts; slow messages are redelivered");

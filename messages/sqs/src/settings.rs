@@ -1,8 +1,8 @@
 //! Refuses the attributes of a queue that lose or reorder messages.
 //!
-//! SQS does not show that a message has expired, so no subscriber could stop at the gap. Therefore a publisher requires the longest
-//! retention. A subscriber accepts a shorter one, because it would lose more by waiting. A standard queue needs no check: its name cannot
-//! end in `.fifo`.
+//! SQS does not show that a message has expired, so no subscriber could stop at the gap. Therefore a
+//! publisher requires the longest retention. A subscriber accepts a shorter one, because it would lose more
+//! by waiting. A standard queue needs no check: its name cannot end in `.fifo`.
 
 use std::time::Duration;
 

@@ -97,8 +97,8 @@ impl Source {
         }
     }
 
-    /// Extends the deadlines of at most [`BATCH`] deliveries. Ignores errors of individual deliveries, because their messages may
-    /// have been acknowledged in the meantime.
+    /// Extends the deadlines of at most [`BATCH`] deliveries. Ignores errors of individual deliveries,
+    /// because their messages may have been acknowledged in the meantime.
     pub(crate) async fn extend(&self, handles: &[String]) -> Result<(), Failure> {
         let queue = self.queue().await?;
         let seconds = self.options.visibility_timeout();

@@ -9,10 +9,11 @@ use crate::SqsOptions;
 use crate::reader::Reader;
 use crate::source::{Source, SqsReceipt};
 
-/// Receives the messages of a queue. The processes of a service share them, and each key keeps its order: SQS delivers no further
-/// messages of a key to any process until the delivered ones are acknowledged.
+/// Receives the messages of a queue. The processes of a service share them, and each key keeps its order: SQS
+/// delivers no further messages of a key to any process until the delivered ones are acknowledged.
 ///
-/// The subscriber extends the visibility timeout of a delivery until it is acknowledged, or its receipt is dropped.
+/// The subscriber extends the visibility timeout of a delivery until it is acknowledged, or its receipt is
+/// dropped.
 #[derive(Debug)]
 pub struct SqsSubscriber {
     source: Arc<Source>,
@@ -20,7 +21,8 @@ pub struct SqsSubscriber {
 }
 
 impl SqsSubscriber {
-    /// Begins to receive the messages of a topic, from the queue with the topic's name and the suffix `.fifo`.
+    /// Begins to receive the messages of a topic, from the queue with the topic's name and the suffix
+    /// `.fifo`.
     ///
     /// # Panics
     ///

@@ -14,7 +14,8 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Converts to a retryable error. Use it if the message is not at fault, for example because the failure came before it was sent.
+    /// Converts to a retryable error. Use it if the message is not at fault, for example because the failure
+    /// came before it was sent.
     pub fn into_retryable(self) -> PublishError {
         let (Self::Unavailable(reason) | Self::Refused(reason)) = self;
         PublishError::Unavailable { reason }

@@ -8,11 +8,12 @@ use tokio::sync::Notify;
 
 use super::limits::prefetch_limit;
 
-/// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed it.
+/// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed
+/// it.
 const BYTES: usize = 32 << 20;
 
-/// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the subscription extends the
-/// delivery's deadline, and ignores redeliveries of the message.
+/// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the
+/// subscription extends the delivery's deadline, and ignores redeliveries of the message.
 #[derive(Debug)]
 pub struct HeldDeliveries<P, V = ()> {
     deliveries: Mutex<BTreeMap<P, HeldDelivery<V>>>,
@@ -44,8 +45,8 @@ impl<P, V> Default for HeldDeliveries<P, V> {
 }
 
 impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
-    /// Adds a delivery. If the message is held already, replaces its value and returns None. The value, such as a receipt handle, is
-    /// replaced because the broker may accept only that of the latest delivery.
+    /// Adds a delivery. If the message is held already, replaces its value and returns None. The value, such
+    /// as a receipt handle, is replaced because the broker may accept only that of the latest delivery.
     pub fn hold(self: &Arc<Self>, position: P, value: V, bytes: usize) -> Option<Hold<P, V>> {
         let delivered = HeldDelivery { value, bytes };
         let earlier = self.deliveries().insert(position.clone(), delivered);
@@ -70,7 +71,8 @@ impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
         self.deliveries().len()
     }
 
-    /// Waits until the held deliveries number fewer than `prefetch` and total less than 32 MiB. Only one task may wait.
+    /// Waits until the held deliveries number fewer than `prefetch` and total less than 32 MiB. Only one task
+    /// may wait.
     pub async fn room(&self, prefetch: usize) -> Room {
         loop {
             let room = {

@@ -45,7 +45,8 @@ impl<S> Default for Link<S> {
 }
 
 impl<S: Session> Link<S> {
-    /// Returns the connection. If there is none, one caller runs `open`, and the concurrent callers share its result.
+    /// Returns the connection. If there is none, one caller runs `open`, and the concurrent callers share its
+    /// result.
     ///
     /// # Errors
     ///
@@ -59,8 +60,8 @@ impl<S: Session> Link<S> {
         if let Some(failure) = &state.last_failure
             && self.failures.load(Ordering::Acquire) != failures
         {
-            // Another caller's attempt has failed while this one waited for the lock. If each of hundreds of callers made its own attempt
-            // in turn, the last one would wait for many minutes.
+            // Another caller's attempt has failed while this one waited for the lock. If each of hundreds of
+            // callers made its own attempt in turn, the last one would wait for many minutes.
             return Err(failure.clone());
         }
         state.session = None;
@@ -76,8 +77,8 @@ impl<S: Session> Link<S> {
     }
 }
 
-/// A [`Link`] for each topic, for the result of a lookup or a check. Concurrent messages of a topic share one attempt, and wait for no
-/// other topic's.
+/// A [`Link`] for each topic, for the result of a lookup or a check. Concurrent messages of a topic share one
+/// attempt, and wait for no other topic's.
 #[derive(Debug)]
 pub struct TopicLinks<S>(std::sync::Mutex<HashMap<String, Arc<Link<S>>>>);
 

@@ -1,5 +1,5 @@
-//! Building blocks for the broker crates: sockets and TLS, a connection for many callers, the task that reads a subscription, and
-//! deliveries that are not acknowledged yet.
+//! Building blocks for the broker crates: sockets and TLS, a connection for many callers, the task that reads
+//! a subscription, and deliveries that are not acknowledged yet.
 
 mod deliveries;
 mod failure;

@@ -1,4 +1,5 @@
-//! The rule for connections without TLS: they stay on this machine, unless the option `allow_plain_text` says otherwise.
+//! The rule for connections without TLS: they stay on this machine, unless the option `allow_plain_text` says
+//! otherwise.
 
 use std::net::IpAddr;
 
@@ -13,7 +14,8 @@ pub fn is_local(host: &str) -> bool {
             .is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }
 
-/// The refusal of plain text to another machine, with both remedies. `with_tls` says how to encrypt, such as "a rediss:// URL".
+/// The refusal of plain text to another machine, with both remedies. `with_tls` says how to encrypt, such as
+/// "a rediss:// URL".
 ///
 /// It does not name the host, which may be part of a password if the URL is malformed.
 pub fn plain_text_refusal(broker: &str, with_tls: &str) -> String {

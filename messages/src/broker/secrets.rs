@@ -12,7 +12,8 @@ use unanimo_core::{normalize_pem, trim_secret};
 
 use super::Failure;
 
-/// The file with the trusted CA certificates in a certificate folder. The file names are those of Kubernetes and `unanimo cert`.
+/// The file with the trusted CA certificates in a certificate folder. The file names are those of Kubernetes
+/// and `unanimo cert`.
 pub const AUTHORITIES: &str = "ca.crt";
 /// The file with the client's certificate.
 pub const CERTIFICATE: &str = "tls.crt";
@@ -36,8 +37,9 @@ pub async fn password(file: Option<&Path>) -> Result<Option<String>, Failure> {
     Ok(Some(trim_secret(&password).to_owned()))
 }
 
-/// TLS that checks the broker's certificate and host name. `folder` has the accepted issuers in `ca.crt` (default: those of the operating
-/// system), and this client's certificate and key in `tls.crt` and `tls.key`, if the broker asks for one.
+/// TLS that checks the broker's certificate and host name. `folder` has the accepted issuers in `ca.crt`
+/// (default: those of the operating system), and this client's certificate and key in `tls.crt` and
+/// `tls.key`, if the broker asks for one.
 ///
 /// # Errors
 ///
@@ -159,7 +161,8 @@ fn describe_pem_error(error: &pem::Error, what: &str) -> String {
     }
 }
 
-/// The cryptographic provider. It is passed to rustls explicitly, because a program with several providers has no default.
+/// The cryptographic provider. It is passed to rustls explicitly, because a program with several providers
+/// has no default.
 #[allow(
     deprecated,
     reason = "ring has no post-quantum key exchange, and builds without cmake in seconds"

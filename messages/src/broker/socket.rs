@@ -12,7 +12,8 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Timeout of the TCP handshake at each address but the last. Otherwise an address that drops packets would use up the caller's deadline.
+/// Timeout of the TCP handshake at each address but the last. Otherwise an address that drops packets would
+/// use up the caller's deadline.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The transport of a connection, plain or encrypted.

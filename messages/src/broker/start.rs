@@ -12,16 +12,17 @@ pub enum Start {
 }
 
 impl Start {
-    /// Chooses the first message of a subscription that is new to the broker. If the topic has messages, the service has to choose: the
-    /// broker may have lost an earlier subscription, and starting at the first message would repeat the effects of messages that are
-    /// older than the inbox's deduplication window.
+    /// Chooses the first message of a subscription that is new to the broker. If the topic has messages, the
+    /// service has to choose: the broker may have lost an earlier subscription, and starting at the first
+    /// message would repeat the effects of messages that are older than the inbox's deduplication window.
     ///
-    /// `has_subscribed` means that this process has used the subscription before. In that case the subscription is not new: the broker has
-    /// lost it.
+    /// `has_subscribed` means that this process has used the subscription before. In that case the
+    /// subscription is not new: the broker has lost it.
     ///
     /// # Errors
     ///
-    /// The topic has messages, and either `chosen` is `None`, or it is [`Next`](Self::Next) and the broker has lost the subscription.
+    /// The topic has messages, and either `chosen` is `None`, or it is [`Next`](Self::Next) and the broker
+    /// has lost the subscription.
     pub fn choose(
         chosen: Option<Self>,
         has_subscribed: bool,

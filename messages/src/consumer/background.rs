@@ -1,4 +1,5 @@
-//! Background tasks of a consumer: retry blocked keys, and delete old inbox marks (the records that deduplicate messages).
+//! Background tasks of a consumer: retry blocked keys, and delete old inbox marks (the records that
+//! deduplicate messages).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::outage::Outage;
 /// Interval at which a process looks for blocked keys that are due for a retry.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval of clean-ups. The first one is delayed, too, because after a long outage the broker first redelivers old messages, and
-/// the inbox needs their marks to recognize them.
+/// Interval of clean-ups. The first one is delayed, too, because after a long outage the broker first
+/// redelivers old messages, and the inbox needs their marks to recognize them.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Retries blocked keys until the consumer stops.
@@ -64,9 +65,9 @@ async fn poll<D: Database>(work: &Work<D>) -> Result<(), BoxError> {
     work.watch.check(&work.queue).await
 }
 
-/// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any process can claim
-/// the key again. The attempt does not count as failed, because its effects may be committed. If they are, the next attempt finds the inbox
-/// mark.
+/// Handles the messages of a key in order, until one fails. If the database fails, the claim expires, and any
+/// process can claim the key again. The attempt does not count as failed, because its effects may be
+/// committed. If they are, the next attempt finds the inbox mark.
 async fn retry<D: Database>(work: &Work<D>, mut claim: Claim) -> Result<(), BoxError> {
     while let Some((number, stored)) = work.queue.first(&claim).await? {
         let message = match work.map_unreadable(stored.clone()) {
@@ -121,7 +122,8 @@ async fn attempt<D: Database>(
         let mut renewal = pin!(work.queue.renew(claim, LEASE));
         select! {
             ended = &mut attempt => {
-                // Lets the renewal finish. If cancelled, it could update the row but not `claim`, and this process would lose the claim.
+                // Lets the renewal finish. If cancelled, it could update the row but not `claim`, and this
+                // process would lose the claim.
                 let _ = renewal.await;
                 return ended;
             }
@@ -136,7 +138,8 @@ pub(super) async fn run_cleanup_loop<D: Database>(work: Arc<Work<D>>) {
         work.inbox.consumer(),
         "cannot delete old inbox marks; retrying every hour",
     );
-    // Separate from `work.database`: a successful call that does not use this table would otherwise log the end of the outage.
+    // Separate from `work.database`: a successful call that does not use this table would otherwise log the
+    // end of the outage.
     let window_outage = Outage::new(
         work.inbox.consumer(),
         "cannot store the inbox's retention window (consumer_tables), so its marks may be deleted early; retrying",

@@ -1,14 +1,16 @@
 //! Stops a consumer whose database has lost effects that the broker regards as handled.
 //!
-//! A failover to an asynchronous standby, or a restore, removes the latest commits. The broker does not redeliver their messages, and later
-//! messages would build on effects that are missing. A database loses a suffix of its commits, so it is enough to remember the marks of the
-//! last few messages, and to look for them: every second, and before the next handler whenever the consumer has had to connect.
+//! A failover to an asynchronous standby, or a restore, removes the latest commits. The broker does not
+//! redeliver their messages, and later messages would build on effects that are missing. A database loses a
+//! suffix of its commits, so it is enough to remember the marks of the last few messages, and to look for
+//! them: every second, and before the next handler whenever the consumer has had to connect.
 //!
-//! A missing mark is no proof yet, because a handler may roll back and return `Ok`. It counts as lost if an earlier check has seen it, or
-//! if another server answers than before its handler began.
+//! A missing mark is no proof yet, because a handler may roll back and return `Ok`. It counts as lost if an
+//! earlier check has seen it, or if another server answers than before its handler began.
 //!
-//! The consumer records a loss as a dead letter, which stops all its processes, also after a restart, until an operator drops it. The marks
-//! to look for are only in memory, so a loss while no process runs goes unnoticed.
+//! The consumer records a loss as a dead letter, which stops all its processes, also after a restart, until
+//! an operator drops it. The marks to look for are only in memory, so a loss while no process runs goes
+//! unnoticed.
 //!
 //! After a new connection the check also refuses [tables that are still being copied](crate::copied_tables).
 
@@ -25,7 +27,8 @@ use crate::dead_letters::{Queue, Reason};
 use crate::inbox::{Inbox, MarkRow, table_names};
 use crate::subscriber::Unreadable;
 
-/// Handlers wait for a check if the last one is older. Behind a pooler a failover may close no connection, but it delays the checks.
+/// Handlers wait for a check if the last one is older. Behind a pooler a failover may close no connection,
+/// but it delays the checks.
 const MAX_CHECK_AGE: Duration = Duration::from_secs(3);
 
 const LOST_COMMITS: &str = "the database has lost the effects of acknowledged messages, as in a failover to an asynchronous standby or a \
@@ -54,7 +57,8 @@ impl<D: Database> Database for WatchedDatabase<D> {
 
 pub(super) struct DatabaseWatch {
     inbox: Inbox,
-    /// Maximum unchecked marks. Concurrent handlers end in another order than they commit, so the last mark alone is not enough.
+    /// Maximum unchecked marks. Concurrent handlers end in another order than they commit, so the last mark
+    /// alone is not enough.
     capacity: usize,
     connections: Arc<AtomicU64>,
     history: Mutex<History>,

@@ -17,7 +17,8 @@ pub(super) struct InFlight<R, D: Database> {
     work: Arc<Work<D>>,
     queues: KeyQueues<ReceivedDelivery<R>>,
     tasks: JoinSet<HandlerResult<R>>,
-    /// The receipts of messages that can be acknowledged, each with the number of the connection that delivered it.
+    /// The receipts of messages that can be acknowledged, each with the number of the connection that
+    /// delivered it.
     settled: Vec<(R, u64)>,
     /// The number of the current broker connection; each lost connection increments it.
     connection: u64,
@@ -59,9 +60,10 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         self.queues.len() < limit
     }
 
-    /// Records a lost connection, after which the broker redelivers the messages in memory. If connections break after a short time,
-    /// receiving all these messages would leave no time to acknowledge any. So the consumer uses slow start: it holds at most `parallel`
-    /// messages until one from the new connection is acknowledged.
+    /// Records a lost connection, after which the broker redelivers the messages in memory. If connections
+    /// break after a short time, receiving all these messages would leave no time to acknowledge any. So the
+    /// consumer uses slow start: it holds at most `parallel` messages until one from the new connection is
+    /// acknowledged.
     pub(super) fn note_loss(&mut self) {
         self.connection += 1;
     }
@@ -70,7 +72,8 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         !self.settled.is_empty()
     }
 
-    /// Takes the receipts that can be acknowledged. Also returns the newest connection that delivered one of their messages.
+    /// Takes the receipts that can be acknowledged. Also returns the newest connection that delivered one of
+    /// their messages.
     pub(super) fn take_settled(&mut self) -> (Vec<R>, u64) {
         let (receipts, connections): (Vec<R>, Vec<u64>) = take(&mut self.settled).into_iter().unzip();
         (receipts, connections.into_iter().max().unwrap_or_default())
@@ -110,7 +113,8 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
         });
     }
 
-    /// Waits for the end of a handler, and starts the next message of its key. None if no handler runs. Cancel-safe.
+    /// Waits for the end of a handler, and starts the next message of its key. None if no handler runs.
+    /// Cancel-safe.
     pub(super) async fn end_one(&mut self) -> Option<()> {
         let ended = match self.tasks.join_next().await? {
             Ok(ended) => ended,
@@ -133,7 +137,8 @@ impl<R: Send + 'static, D: Database> InFlight<R, D> {
     }
 }
 
-/// Treats a message with a NUL in a header as unreadable, because PostgreSQL could not store it as a dead letter.
+/// Treats a message with a NUL in a header as unreadable, because PostgreSQL could not store it as a dead
+/// letter.
 fn without_nul(message: Message) -> MessageResult {
     let optional = [&message.trace_parent, &message.transaction]
         .into_iter()

@@ -1,4 +1,5 @@
-//! The messages in memory, queued by ordering key. One message of each key is being handled, and the others wait in order.
+//! The messages in memory, queued by ordering key. One message of each key is being handled, and the others
+//! wait in order.
 
 use std::collections::{HashMap, VecDeque};
 

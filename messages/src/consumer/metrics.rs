@@ -1,4 +1,5 @@
-//! The metrics of a consumer, with its name as a label. A test checks that the README documents exactly these metrics.
+//! The metrics of a consumer, with its name as a label. A test checks that the README documents exactly these
+//! metrics.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -118,7 +119,8 @@ impl ConsumerMetrics {
 }
 
 impl Drop for ConsumerMetrics {
-    /// Resets `blocked`, because the process may outlive its consumer, and the recorder would otherwise export its last value forever.
+    /// Resets `blocked`, because the process may outlive its consumer, and the recorder would otherwise
+    /// export its last value forever.
     fn drop(&mut self) {
         self.set_blocked(0);
     }
@@ -145,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_readme_names_exactly_the_exported_metrics() {
-        let page = include_str!("../../README.md");
+        let page = include_str!("../../../docs/reference/message-metrics.md");
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted
             .filter(|name| name.starts_with("unanimo_consumer_"))

@@ -36,7 +36,8 @@ use transaction::{MARGIN, Transactions};
 pub(crate) use work::PermanentError;
 use work::{Mapping, Work};
 
-/// Handles the messages of a subscription: those of one key in order, and those of different keys concurrently.
+/// Handles the messages of a subscription: those of one key in order, and those of different keys
+/// concurrently.
 ///
 /// ```no_run
 /// # use unanimo_messages::{BoxError, Consumer, Inbox, Message, PostgresConnection, PostgresConnector, Subscriber};
@@ -50,13 +51,13 @@ use work::{Mapping, Work};
 /// ```
 ///
 /// - **A message is acknowledged** to the broker when its effects are committed.
-/// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the service's database. Later
-///   messages of its key wait behind it there, in order, and other keys continue.
-/// - **Acknowledgements are batched**: handlers continue during a call to the broker, and the next call acknowledges all messages handled
-///   since.
+/// - **A message that fails** is retried in memory, and then as a [dead letter](crate::DeadLetters) in the
+///   service's database. Later messages of its key wait behind it there, in order, and other keys continue.
+/// - **Acknowledgements are batched**: handlers continue during a call to the broker, and the next call
+///   acknowledges all messages handled since.
 /// - **Several processes** may run the same consumer, if the broker keeps the order of a key among them.
-/// - **A handler may be dropped** at any `await`, at a timeout or when the consumer stops. The message is then handled again, and the inbox
-///   detects whether its effects were committed.
+/// - **A handler may be dropped** at any `await`, at a timeout or when the consumer stops. The message is
+///   then handled again, and the inbox detects whether its effects were committed.
 pub struct Consumer<S: Subscriber, D: Database> {
     inbox: Inbox,
     subscriber: S,
@@ -66,7 +67,8 @@ pub struct Consumer<S: Subscriber, D: Database> {
 }
 
 impl<S: Subscriber, D: Database> Consumer<S, D> {
-    /// A consumer that keeps its dead letters in `database`, which is also the database of the handler's inbox.
+    /// A consumer that keeps its dead letters in `database`, which is also the database of the handler's
+    /// inbox.
     pub fn new(inbox: Inbox, subscriber: S, database: D) -> Self {
         Self {
             inbox,
@@ -85,9 +87,9 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         Self { options, ..self }
     }
 
-    /// Reads the messages of producers with conventions of their own. `mapping` gets each delivery that is no CloudEvent and has no id, and
-    /// each such dead letter that an operator retries. It gives all copies of a message the same source and id. If it returns `None`, the
-    /// message waits for an operator.
+    /// Reads the messages of producers with conventions of their own. `mapping` gets each delivery that is no
+    /// CloudEvent and has no id, and each such dead letter that an operator retries. It gives all copies of a
+    /// message the same source and id. If it returns `None`, the message waits for an operator.
     #[must_use]
     pub fn map_unreadable(
         mut self,
@@ -97,8 +99,9 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         self
     }
 
-    /// Handles each message once, in an SQL transaction that the consumer begins and commits, with the message's mark. The handler is not
-    /// called for a duplicate. After an error nothing of it is committed. Stops like [`run`](Self::run).
+    /// Handles each message once, in an SQL transaction that the consumer begins and commits, with the
+    /// message's mark. The handler is not called for a duplicate. After an error nothing of it is committed.
+    /// Stops like [`run`](Self::run).
     pub async fn run_in_transaction<H>(self, handler: H, stop: impl Future<Output = ()>)
     where
         H: for<'a> MessageHandler<'a, D::Connection> + Clone + Sync + 'static,
@@ -124,13 +127,15 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         consumer.run(handler, stop).await;
     }
 
-    /// Runs a handler that stores its effects itself, such as one that submits a distributed transaction. It calls [`Inbox::once`] in the
-    /// transaction of its effects, and commits as its last step: the message is acknowledged when it returns `Ok`.
+    /// Runs a handler that stores its effects itself, such as one that submits a distributed transaction. It
+    /// calls [`Inbox::once`] in the transaction of its effects, and commits as its last step: the message is
+    /// acknowledged when it returns `Ok`.
     ///
-    /// Handles messages until `stop` completes. Then the consumer starts no more handlers, waits up to `stop_timeout` for the running ones,
-    /// cancels the rest, and closes the subscriber.
+    /// Handles messages until `stop` completes. Then the consumer starts no more handlers, waits up to
+    /// `stop_timeout` for the running ones, cancels the rest, and closes the subscriber.
     ///
-    /// Each message gets a clone of the handler. Dropping the future stops the consumer immediately, and loses no message.
+    /// Each message gets a clone of the handler. Dropping the future stops the consumer immediately, and
+    /// loses no message.
     pub async fn run<H, R>(self, handler: H, stop: impl Future<Output = ()>)
     where
         H: FnOnce(Message) -> R + Clone + Send + Sync + 'static,

@@ -7,20 +7,24 @@ use std::time::Duration;
 pub struct ConsumerOptions {
     /// Maximum concurrent handlers, each for a different key. 16 by default.
     pub parallel: usize,
-    /// Maximum messages in memory, including those that wait behind another one of their key. 256 by default. If all of them wait behind
-    /// one failing message, the consumer receives nothing for any key (head-of-line blocking) until that message becomes a dead letter:
-    /// after nine seconds, or after `handler_timeout` if the handler hangs.
+    /// Maximum messages in memory, including those that wait behind another one of their key. 256 by default.
+    /// If all of them wait behind one failing message, the consumer receives nothing for any key
+    /// (head-of-line blocking) until that message becomes a dead letter: after nine seconds, or after
+    /// `handler_timeout` if the handler hangs.
     pub in_flight: usize,
-    /// The total number of attempts before a message waits for an operator: 10 by default, which take half an hour. At most five are made
-    /// in memory. Then the message becomes a dead letter, and the remaining attempts read it from the database.
+    /// The total number of attempts before a message waits for an operator: 10 by default, which take half an
+    /// hour. At most five are made in memory. Then the message becomes a dead letter, and the remaining
+    /// attempts read it from the database.
     pub attempts: u32,
-    /// Initial backoff after a failed attempt: 100 ms by default. It quadruples with each further failure, up to ten minutes.
+    /// Initial backoff after a failed attempt: 100 ms by default. It quadruples with each further failure, up
+    /// to ten minutes.
     pub pause: Duration,
-    /// Timeout of a handler: a minute by default. After it the handler is dropped, the attempt counts as failed, and the message becomes
-    /// a dead letter. A handler whose SQL transaction idles for more than five minutes also needs a longer idle timeout at the server.
+    /// Timeout of a handler: a minute by default. After it the handler is dropped, the attempt counts as
+    /// failed, and the message becomes a dead letter. A handler whose SQL transaction idles for more than
+    /// five minutes also needs a longer idle timeout at the server.
     pub handler_timeout: Duration,
-    /// Grace period for running handlers when the consumer stops: ten seconds by default. Then they are dropped, and their messages are
-    /// redelivered.
+    /// Grace period for running handlers when the consumer stops: ten seconds by default. Then they are
+    /// dropped, and their messages are redelivered.
     pub stop_timeout: Duration,
 }
 

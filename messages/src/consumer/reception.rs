@@ -16,10 +16,11 @@ use crate::subscriber::{SubscribeError, Subscriber};
 
 /// Retry delay after an error. The subscription reconnects in the next call.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Maximum messages that are received before an acknowledgement. After a lost connection the broker redelivers unacknowledged ones.
+/// Maximum messages that are received before an acknowledgement. After a lost connection the broker
+/// redelivers unacknowledged ones.
 const BATCH: u32 = 32;
-/// After this time without an error the subscription counts as connected, even if no message has arrived, because a failing connection
-/// attempt would have reported its error sooner.
+/// After this time without an error the subscription counts as connected, even if no message has arrived,
+/// because a failing connection attempt would have reported its error sooner.
 const RECOVERED_AFTER: Duration = Duration::from_secs(30);
 /// Timeout of an acknowledgement. If it expires, the broker redelivers the messages.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,8 +75,8 @@ impl<S: Subscriber, D: Database> ReceiveLoop<S, D> {
                         }
                     }
                 }
-                // This branch is last in the biased `select!`, so it runs only when nothing else is ready: the busier the consumer, the
-                // more messages share one acknowledgement.
+                // This branch is last in the biased `select!`, so it runs only when nothing else is ready:
+                // the busier the consumer, the more messages share one acknowledgement.
                 () = ready(()), if has_settled => {
                     self.acknowledge().await;
                     received = 0;

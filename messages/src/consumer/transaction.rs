@@ -14,8 +14,8 @@ use crate::message::Message;
 /// The time for the consumer's own statements, in addition to the handler's.
 pub(super) const MARGIN: Duration = Duration::from_secs(30);
 
-/// The handler of [`Consumer::run_in_transaction`](super::Consumer::run_in_transaction): an `async` function or closure that takes the
-/// connection and the message.
+/// The handler of [`Consumer::run_in_transaction`](super::Consumer::run_in_transaction): an `async` function
+/// or closure that takes the connection and the message.
 ///
 /// Unlike `AsyncFn`, this trait can require that the future, which borrows the connection, is `Send`.
 #[diagnostic::on_unimplemented(
@@ -66,7 +66,8 @@ impl<D: Database> Transactions<D> {
                 // A statement may still be running. Closing the connection rolls back without waiting for it.
                 let may_have_committed = loan.dialect() == Dialect::MariaDb;
                 drop(loan);
-                // The server cannot refuse a handler's commit. A retry would find the mark, and acknowledge half of the effects.
+                // The server cannot refuse a handler's commit. A retry would find the mark, and acknowledge
+                // half of the effects.
                 let has_ended = matches!(error.downcast_ref(), Some(LoanError::Ended));
                 if may_have_committed
                     && with_default_timeout(self.is_marked(&mark))

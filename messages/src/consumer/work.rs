@@ -27,11 +27,12 @@ use crate::message::Message;
 use crate::outage::Outage;
 use crate::subscriber::Unreadable;
 
-/// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After `handler_timeout`
-/// there are no further attempts in memory, because later messages of the key would use up `in_flight`.
+/// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After
+/// `handler_timeout` there are no further attempts in memory, because later messages of the key would use up
+/// `in_flight`.
 const IN_MEMORY_ATTEMPTS: u32 = 5;
-/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt in memory. Three attempts are
-/// enough to get past a database deadlock.
+/// After this many attempts, `room_needed` cuts a failing message's retries short: it gets one last attempt
+/// in memory. Three attempts are enough to get past a database deadlock.
 const QUICK_ATTEMPTS: u32 = 3;
 /// Maximum backoff while the database is unavailable.
 const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
@@ -46,8 +47,8 @@ pub(super) type Handler = Arc<dyn Fn(Message) -> BoxFuture<'static, Result<(), B
 /// A service's mapping of unreadable messages.
 pub(super) type Mapping = Arc<dyn Fn(&Unreadable) -> Option<Message> + Send + Sync>;
 
-/// A handler error that a retry would make worse. The message waits for an operator immediately, even if the inbox has marked it as
-/// handled.
+/// A handler error that a retry would make worse. The message waits for an operator immediately, even if the
+/// inbox has marked it as handled.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub(crate) struct PermanentError(pub(crate) String);
@@ -62,8 +63,8 @@ pub(super) struct Work<D: Database> {
     pub(super) stop: CancellationToken,
     pub(super) database: Outage,
     pub(super) metrics: ConsumerMetrics,
-    /// Notified when a message has succeeded and the in-flight limit is reached. Failing messages then make one last attempt without
-    /// backoff.
+    /// Notified when a message has succeeded and the in-flight limit is reached. Failing messages then make
+    /// one last attempt without backoff.
     pub(super) room_needed: Notify,
     mapping: Option<Mapping>,
     handler: Handler,
@@ -106,8 +107,9 @@ pub(super) enum AttemptError {
 enum SettleError {
     /// The database is unavailable.
     Unavailable(BoxError),
-    /// The message cannot be stored with the dead letters, although the preceding query succeeded. The error persists if the database role
-    /// lacks the INSERT privilege, or if the message is too large for the server.
+    /// The message cannot be stored with the dead letters, although the preceding query succeeded. The error
+    /// persists if the database role lacks the INSERT privilege, or if the message is too large for the
+    /// server.
     NotStored(BoxError),
 }
 
@@ -147,7 +149,8 @@ impl<D: Database> Work<D> {
         }
     }
 
-    /// Offers an unreadable message to the service's mapping. It stays unreadable if the mapping panics, or gives it no id.
+    /// Offers an unreadable message to the service's mapping. It stays unreadable if the mapping panics, or
+    /// gives it no id.
     pub(super) fn map_unreadable(&self, delivered: MessageResult) -> MessageResult {
         delivered.or_else(|unreadable| {
             let mapped = catch_unwind(AssertUnwindSafe(|| self.mapping.as_ref()?(&unreadable)));
@@ -165,7 +168,8 @@ impl<D: Database> Work<D> {
             let settled = match self.try_to_settle(delivered, &mut logged, &mut last_error).await {
                 Ok(outcome) => self.database.note(Ok(outcome)),
                 Err(SettleError::Unavailable(error)) => self.database.note(Err(error)),
-                // Separate from `self.database`: the next successful query would otherwise log the end of the outage.
+                // Separate from `self.database`: the next successful query would otherwise log the end of the
+                // outage.
                 Err(SettleError::NotStored(error)) => {
                     let error = redacted_chain(&*error);
                     if logged.add(&error) {
@@ -186,7 +190,8 @@ impl<D: Database> Work<D> {
         Outcome::Stopped
     }
 
-    /// Fails if the database is unavailable, or does not store the message. `last_error` is that of the last failed attempt.
+    /// Fails if the database is unavailable, or does not store the message. `last_error` is that of the last
+    /// failed attempt.
     async fn try_to_settle(
         &self,
         delivered: &MessageResult,
@@ -202,8 +207,8 @@ impl<D: Database> Work<D> {
                 let (mut attempts, mut max_attempts) = (1, IN_MEMORY_ATTEMPTS.min(self.options.attempts));
                 loop {
                     let earlier_error = match &*last_error {
-                        // Storing the dead letter has failed. The handler must not run again: it could find the mark, and the consumer
-                        // would then acknowledge the message.
+                        // Storing the dead letter has failed. The handler must not run again: it could find
+                        // the mark, and the consumer would then acknowledge the message.
                         Some(error @ AttemptError::Permanent(_)) => break (error.clone(), attempts),
                         Some(AttemptError::Transient(error)) => Some(error.as_str()),
                         None => None,
@@ -228,8 +233,8 @@ impl<D: Database> Work<D> {
                             () = sleep(self.options.backoff_after(attempts)) => {}
                         }
                     }
-                    // Returns an error if the database is unavailable. That may also be why the attempt failed, so the caller starts
-                    // again at the first attempt.
+                    // Returns an error if the database is unavailable. That may also be why the attempt
+                    // failed, so the caller starts again at the first attempt.
                     if let Some(outcome) = self.settle_blocked(delivered).await? {
                         return Ok(outcome);
                     }
@@ -271,8 +276,8 @@ impl<D: Database> Work<D> {
         if !is_blocked {
             return Ok(None);
         }
-        // A message that was handled before must not wait behind the dead letter: by the time its key is free, its inbox mark may have
-        // expired, and its effects would be repeated.
+        // A message that was handled before must not wait behind the dead letter: by the time its key is
+        // free, its inbox mark may have expired, and its effects would be repeated.
         if let Ok(message) = delivered {
             // Limits the number of connections.
             let _running = self.running.acquire().await;
@@ -300,9 +305,9 @@ impl<D: Database> Work<D> {
         Ok(Some(Attempt::Failed(AttemptError::Permanent(error))))
     }
 
-    /// Runs the handler as attempt `number`. Returns an error if the database is unfit, or if it is unknown whether the effects of the last
-    /// attempt are committed.
-    /// `earlier_error` is the unlogged error of the previous attempt, which is logged if this attempt finds a duplicate.
+    /// Runs the handler as attempt `number`. Returns an error if the database is unfit, or if it is unknown
+    /// whether the effects of the last attempt are committed. `earlier_error` is the unlogged error of the
+    /// previous attempt, which is logged if this attempt finds a duplicate.
     pub(super) async fn attempt(
         &self,
         message: &Message,
@@ -334,15 +339,16 @@ impl<D: Database> Work<D> {
             return Ok(Attempt::Failed(AttemptError::Permanent(error.to_string())));
         }
         let (is_incomplete, error) = (has_lost_statements(&*error), redacted_chain(&*error));
-        // A failed handler may still have committed, if the reply to its commit was lost. So the last attempt checks the inbox mark, which
-        // may have expired by the time an operator retries the message.
+        // A failed handler may still have committed, if the reply to its commit was lost. So the last attempt
+        // checks the inbox mark, which may have expired by the time an operator retries the message.
         let is_marked = match is_incomplete || number >= self.options.attempts {
             true => self.queue.has_handled(&self.inbox, message).await,
             false => Ok(false),
         };
         match is_marked {
             Ok(false) => Ok(Attempt::Failed(AttemptError::Transient(error))),
-            // The message also waits for an operator if the mark cannot be read, because a retry could acknowledge the message.
+            // The message also waits for an operator if the mark cannot be read, because a retry could
+            // acknowledge the message.
             Ok(true) | Err(_) if is_incomplete => Ok(Attempt::Failed(AttemptError::Permanent(
                 PARTLY_COMMITTED.to_owned(),
             ))),

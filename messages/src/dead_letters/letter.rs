@@ -64,8 +64,8 @@ impl DeadLetter {
 /// A message, or why it is unreadable.
 pub(crate) type MessageResult = Result<Message, Unreadable>;
 
-/// The ordering key of a delivery, derived from the message's own key. Messages with the same ordering key are handled in order. Each
-/// unreadable message has an ordering key of its own.
+/// The ordering key of a delivery, derived from the message's own key. Messages with the same ordering key
+/// are handled in order. Each unreadable message has an ordering key of its own.
 pub(crate) fn ordering_key(delivered: &MessageResult) -> String {
     match delivered {
         Ok(message) => message_ordering_key(&message.key),
@@ -77,8 +77,9 @@ pub(crate) fn message_ordering_key(key: &str) -> String {
     bounded(format!("key {key}"))
 }
 
-/// The ordering key of a dead letter. A saga's own commands get a different ordering key than the messages that services send to it, so
-/// that a refused message delays neither the saga's deadline nor its compensations.
+/// The ordering key of a dead letter. A saga's own commands get a different ordering key than the messages
+/// that services send to it, so that a refused message delays neither the saga's deadline nor its
+/// compensations.
 pub(super) fn dead_letter_ordering_key(delivered: &MessageResult) -> String {
     match delivered {
         Ok(message) if is_saga_command(message) => command_ordering_key(&message.key),

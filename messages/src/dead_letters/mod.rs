@@ -22,13 +22,14 @@ pub(crate) use queue::{Claim, LEASE, Queue, Reason};
 use queue::{micros_after, remove};
 pub(crate) use tables::NEVER;
 
-/// The number of messages that `list` scans for each requested dead letter, before it falls back to a query of all keys.
+/// The number of messages that `list` scans for each requested dead letter, before it falls back to a query
+/// of all keys.
 const WINDOW_PER_LETTER: i64 = 10;
 
 /// The dead letters in a service's database, for operators.
 ///
-/// A message that fails repeatedly blocks only its key: later messages of that key wait behind it, in order. When an operator has retried
-/// or discarded the first message, the consumer continues with the others.
+/// A message that fails repeatedly blocks only its key: later messages of that key wait behind it, in order.
+/// When an operator has retried or discarded the first message, the consumer continues with the others.
 pub struct DeadLetters<D: Database> {
     pool: DatabasePool<D>,
 }
@@ -55,15 +56,16 @@ impl<D: Database> DeadLetters<D> {
         }
     }
 
-    /// The first messages of blocked keys: at most `limit`, with numbers above `after`, in order. The result includes their payloads, so
-    /// use a small limit.
+    /// The first messages of blocked keys: at most `limit`, with numbers above `after`, in order. The result
+    /// includes their payloads, so use a small limit.
     ///
     /// # Errors
     ///
     /// The database failed.
     pub async fn list(&self, after: i64, limit: u16) -> Result<Vec<DeadLetter>, DeadLetterError> {
         let page_size = i64::from(limit);
-        // The windowed query is fast for many keys with few messages each, and the full query for a few keys with many messages.
+        // The windowed query is fast for many keys with few messages each, and the full query for a few keys
+        // with many messages.
         let [after, window, page_size] =
             [after, page_size * WINDOW_PER_LETTER, page_size].map(Value::Integer);
         let mut rows = self
@@ -86,8 +88,9 @@ impl<D: Database> DeadLetters<D> {
         Ok(next.filter(|letter| letter.number == number))
     }
 
-    /// Retries this message, and then the others of its key. The consumer starts within about a second, with as many attempts as for a
-    /// new message. An unreadable message is offered to the consumer's [mapping](crate::Consumer::map_unreadable).
+    /// Retries this message, and then the others of its key. The consumer starts within about a second, with
+    /// as many attempts as for a new message. An unreadable message is offered to the consumer's
+    /// [mapping](crate::Consumer::map_unreadable).
     ///
     /// # Errors
     ///
@@ -103,8 +106,9 @@ impl<D: Database> DeadLetters<D> {
         Ok(())
     }
 
-    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their count. A message that has
-    /// arrived after the inbox's window stops again, because it may have had its effects: only [`retry`](Self::retry) lets it through.
+    /// Retries all messages of a consumer that wait for an operator, except unreadable ones. Returns their
+    /// count. A message that has arrived after the inbox's window stops again, because it may have had its
+    /// effects: only [`retry`](Self::retry) lets it through.
     ///
     /// # Errors
     ///
@@ -130,9 +134,11 @@ impl<D: Database> DeadLetters<D> {
             let mut lease = self.pool.take().await?;
             let query = tables::READ.text(lease.connection.dialect());
             let rows = lease.connection.query(query, &[Value::Integer(number)]).await?;
-            // One transaction, because a retry would skip the effects of a message that has a mark and was not removed.
+            // One transaction, because a retry would skip the effects of a message that has a mark and was
+            // not removed.
             begin_read_committed(&mut lease.connection).await?;
-            // A saga's run command gets no inbox mark, because the saga would conclude from the mark that the failed step has committed.
+            // A saga's run command gets no inbox mark, because the saga would conclude from the mark that the
+            // failed step has committed.
             if let Some((_, Ok(message))) = rows.first().map(letter::read)
                 && message.kind != RUN_COMMAND
             {
@@ -165,7 +171,8 @@ impl<D: Database> DeadLetters<D> {
     }
 }
 
-/// Makes the dead letters with this ordering key, if any, due for a retry. Call it in the SQL transaction that removes the cause.
+/// Makes the dead letters with this ordering key, if any, due for a retry. Call it in the SQL transaction
+/// that removes the cause.
 #[cfg(feature = "sagas")]
 pub(crate) async fn retry_ordering_key(
     sql: &mut impl Sql,
@@ -195,8 +202,8 @@ pub(crate) async fn is_blocked(
     Ok(!found.is_empty())
 }
 
-/// Whether an operator or a saga's deadline has requested a retry of this ordering key. Also true at the first attempt of a message that
-/// has waited behind another. False during automatic retries.
+/// Whether an operator or a saga's deadline has requested a retry of this ordering key. Also true at the
+/// first attempt of a message that has waited behind another. False during automatic retries.
 #[cfg(feature = "sagas")]
 pub(crate) async fn is_retry_requested(
     sql: &mut impl Connection,

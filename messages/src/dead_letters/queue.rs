@@ -17,17 +17,19 @@ use super::tables::{self, NEVER};
 use crate::inbox::{Inbox, Mark, hash};
 use crate::message::Message;
 
-/// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the lease expires, and another
-/// process claims the key.
+/// Lease of a claim on a key. The process renews it while it handles the key's messages. After a crash the
+/// lease expires, and another process claims the key.
 pub(crate) const LEASE: Duration = Duration::from_secs(10);
 
-/// Returns a row if this letter was already [late](Inbox::is_late) at its arrival, and no operator has retried it singly.
+/// Returns a row if this letter was already [late](Inbox::is_late) at its arrival, and no operator has
+/// retried it singly.
 static FIND_UNREPORTED_LATE: Statement = Statement::new(
     "select 1 from unanimo_dead_letters l join unanimo_blocked_keys k on k.consumer = l.consumer and k.lane = l.lane \
      where l.number = $1 and l.mark = $2 and k.error = ''",
 );
 
-/// The column `mark` of a letter that was late at its arrival. One that only grows old while it waits is known to be unhandled.
+/// The column `mark` of a letter that was late at its arrival. One that only grows old while it waits is
+/// known to be unhandled.
 fn late_mark(message: &Message) -> String {
     format!("late:{}", hash(Mark::from(message).id()))
 }
@@ -49,8 +51,8 @@ struct BlockedCheck {
     is_any: bool,
 }
 
-/// A key that this process retries. If the claim expires, another process may retry the key at the same time; the inbox prevents duplicate
-/// effects.
+/// A key that this process retries. If the claim expires, another process may retry the key at the same time;
+/// the inbox prevents duplicate effects.
 #[derive(Debug)]
 pub(crate) struct Claim {
     pub(crate) ordering_key: String,
@@ -98,7 +100,8 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Stores this inbox's retention window, so that the clean-ups of other consumers do not delete its marks early.
+    /// Stores this inbox's retention window, so that the clean-ups of other consumers do not delete its marks
+    /// early.
     pub(crate) async fn keep_marks(&self, inbox: &Inbox) -> Result<(), BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
@@ -112,7 +115,8 @@ impl<D: Database> Queue<D> {
     /// Deletes the marks that are older than the retention windows of all inboxes.
     pub(crate) async fn clean_up(&self, inbox: &Inbox) -> Result<usize, BoxError> {
         with_default_timeout(async {
-            // The connection does not return to the pool, because on MariaDB the clean-up changes the session's lock timeout.
+            // The connection does not return to the pool, because on MariaDB the clean-up changes the
+            // session's lock timeout.
             let mut lease = self.pool.take().await?;
             inbox.clean_up(&mut lease.connection).await
         })
@@ -175,8 +179,8 @@ impl<D: Database> Queue<D> {
         Ok(last_check.is_any)
     }
 
-    /// Stores a dead letter, which blocks its key. If another process has already blocked the key, the message is queued behind the first
-    /// one.
+    /// Stores a dead letter, which blocks its key. If another process has already blocked the key, the
+    /// message is queued behind the first one.
     pub(crate) async fn store_dead_letter(
         &self,
         delivered: &MessageResult,
@@ -212,7 +216,8 @@ impl<D: Database> Queue<D> {
         .await
     }
 
-    /// Queues a message under a key whose row is locked, unless an earlier delivery of the message is already queued.
+    /// Queues a message under a key whose row is locked, unless an earlier delivery of the message is already
+    /// queued.
     async fn add(
         &self,
         sql: &mut D::Connection,
@@ -235,8 +240,8 @@ impl<D: Database> Queue<D> {
             let values = [&identity[..], &columns.values()[..]].concat();
             sql.execute(tables::ADD.text(dialect), &values).await?;
         } else {
-            // On MariaDB the row of the earlier delivery may be visible before it is durable. Because of this write, the commit of the
-            // current transaction returns only when that row is durable, too.
+            // On MariaDB the row of the earlier delivery may be visible before it is durable. Because of this
+            // write, the commit of the current transaction returns only when that row is durable, too.
             sql.execute(tables::TOUCH.text(dialect), &identity[..2]).await?;
         }
         Ok(())
@@ -319,8 +324,8 @@ impl<D: Database> Queue<D> {
         Ok(!self.pool.query(&FIND_UNREPORTED_LATE, &values).await?.is_empty())
     }
 
-    /// Removes the first message of a claimed key after its effects are committed. Returns whether this process continues with the next
-    /// one.
+    /// Removes the first message of a claimed key after its effects are committed. Returns whether this
+    /// process continues with the next one.
     pub(crate) async fn finish(
         &self,
         claim: &mut Claim,
@@ -335,8 +340,8 @@ impl<D: Database> Queue<D> {
             let mut lease = self.pool.take().await?;
             let next = micros_after(LEASE);
             let held = claim.due;
-            // If another process has taken the claim, it may have postponed the message that has just succeeded here. That backoff must not
-            // apply to the next message.
+            // If another process has taken the claim, it may have postponed the message that has just
+            // succeeded here. That backoff must not apply to the next message.
             let due = |due: i64| {
                 if due == held {
                     next
@@ -347,7 +352,8 @@ impl<D: Database> Queue<D> {
             let key = (self.consumer.as_str(), claim.ordering_key.as_str());
             let sql = &mut lease.connection;
             begin_read_committed(sql).await?;
-            // Verifies the stored id, because a promoted standby that lacks this message may have reused its number for another message.
+            // Verifies the stored id, because a promoted standby that lacks this message may have reused its
+            // number for another message.
             let stored = sql
                 .query(tables::READ_ID.text(sql.dialect()), &[Value::Integer(number)])
                 .await?;
@@ -383,8 +389,9 @@ impl<D: Database> Queue<D> {
     }
 }
 
-/// Removes a message of a key, and commits the caller's transaction. If the message was the first one, `due` maps the key's current due
-/// time to the due time of the next message. Returns the key's due time, or None if the key is free.
+/// Removes a message of a key, and commits the caller's transaction. If the message was the first one, `due`
+/// maps the key's current due time to the due time of the next message. Returns the key's due time, or None
+/// if the key is free.
 pub(super) async fn remove(
     sql: &mut impl Connection,
     (consumer, ordering_key): (&str, &str),

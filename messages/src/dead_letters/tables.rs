@@ -1,16 +1,18 @@
 //! The tables of dead letters.
 //!
-//! A failed message blocks its ordering key (column `lane`). A blocked key has a row in `unanimo_blocked_keys` with the state of its
-//! first message, and its messages wait in `unanimo_dead_letters`, in order. Each change locks the key's row first, so that no message is
-//! added to a key that is being unblocked.
+//! A failed message blocks its ordering key (column `lane`). A blocked key has a row in
+//! `unanimo_blocked_keys` with the state of its first message, and its messages wait in
+//! `unanimo_dead_letters`, in order. Each change locks the key's row first, so that no message is added to a
+//! key that is being unblocked.
 
 use unanimo_sql::Statement;
 
 /// The time of the next attempt for messages that wait for an operator.
 pub(crate) const NEVER: i64 = i64::MAX;
 
-/// Makes a query fail on a read-only server, by adding a `for update` condition that is always true and locks no row. The error closes the
-/// connection, which after a switchover would otherwise keep reading the stale keys of the old primary.
+/// Makes a query fail on a read-only server, by adding a `for update` condition that is always true and locks
+/// no row. The error closes the connection, which after a switchover would otherwise keep reading the stale
+/// keys of the old primary.
 macro_rules! on_primary {
     ($query:literal $(, $rest:literal)?) => {
         Statement::new(concat!(
@@ -35,7 +37,8 @@ pub(super) static COUNT: Statement =
 pub(super) static FIND: Statement =
     on_primary!("select due from unanimo_blocked_keys where consumer = $1 and lane = $2");
 
-/// Returns a row if the key is blocked, and its first message has not failed since a retry was requested, or since it became the first.
+/// Returns a row if the key is blocked, and its first message has not failed since a retry was requested, or
+/// since it became the first.
 #[cfg(feature = "sagas")]
 pub(super) static FIND_REQUESTED: Statement =
     on_primary!("select due from unanimo_blocked_keys where consumer = $1 and lane = $2 and attempts = 0");
@@ -66,7 +69,8 @@ pub(super) static DUE: Statement = on_primary!(
     "order by due limit $3"
 );
 
-/// Sets the time of the next attempt by compare-and-swap: changes nothing if another process has changed that time.
+/// Sets the time of the next attempt by compare-and-swap: changes nothing if another process has changed that
+/// time.
 pub(super) static CLAIM: Statement =
     Statement::new("update unanimo_blocked_keys set due = $1 where consumer = $2 and lane = $3 and due = $4");
 
@@ -84,9 +88,9 @@ pub(super) static ADD: Statement = Statement::durable(
 pub(super) static FIND_MESSAGE: Statement =
     Statement::new("select number from unanimo_dead_letters where consumer = $1 and lane = $2 and mark = $3");
 
-/// A query of the first message of a key. With `lane = $2` PostgreSQL may walk the index on `number` through all older messages of other
-/// keys; with `between`, only the primary key can provide the order. MariaDB gets `lane = $2`, because with `between` it would read all
-/// messages of the key.
+/// A query of the first message of a key. With `lane = $2` PostgreSQL may walk the index on `number` through
+/// all older messages of other keys; with `between`, only the primary key can provide the order. MariaDB gets
+/// `lane = $2`, because with `between` it would read all messages of the key.
 macro_rules! select_first {
     ($columns:literal) => {
         Statement::per_dialect(
@@ -157,7 +161,8 @@ macro_rules! list_window {
     };
 }
 
-/// As [`LIST`] with the limit `$3`, but reads only the next `$2` messages. The SQL differs by dialect for the same reason as in [`FIRST`].
+/// As [`LIST`] with the limit `$3`, but reads only the next `$2` messages. The SQL differs by dialect for the
+/// same reason as in [`FIRST`].
 pub(super) static LIST_WINDOW: Statement = Statement::per_dialect(
     list_window!("f.lane between n.lane and n.lane order by f.lane, f.number"),
     list_window!("f.lane = n.lane order by f.number"),
@@ -171,8 +176,9 @@ pub(super) static RETRY: Statement = Statement::new(
     "update unanimo_blocked_keys set attempts = 0, due = $1 where consumer = $2 and lane = $3",
 );
 
-/// Schedules a retry of all messages that wait for an operator, except unreadable ones, whose `attempts` is 0. Clears the error of a key
-/// with a late message, so that the consumer judges that message again: the operator has not looked for its effects.
+/// Schedules a retry of all messages that wait for an operator, except unreadable ones, whose `attempts`
+/// is 0. Clears the error of a key with a late message, so that the consumer judges that message again: the
+/// operator has not looked for its effects.
 pub(super) static RETRY_ALL: Statement = Statement::new(
     "update unanimo_blocked_keys k set attempts = 0, due = $1, error = case when exists \
      (select 1 from unanimo_dead_letters l where l.consumer = k.consumer and l.lane = k.lane and l.mark like 'late:%') \

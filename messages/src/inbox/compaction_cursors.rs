@@ -1,13 +1,15 @@
 //! Compaction cursors: for each partition, the offset at which the next compaction starts.
 //!
-//! While an old snapshot exists, such as that of a dump, the database keeps deleted rows. A compaction from offset 0 would visit them all.
+//! While an old snapshot exists, such as that of a dump, the database keeps deleted rows. A compaction from
+//! offset 0 would visit them all.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Interval between compactions from offset 0. They delete rows that were committed behind a cursor, for example by a branch in doubt.
+/// Interval between compactions from offset 0. They delete rows that were committed behind a cursor, for
+/// example by a branch in doubt.
 const FULL_PASS_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct CompactionCursors {

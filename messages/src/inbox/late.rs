@@ -1,7 +1,8 @@
 //! Messages from before the inbox's window.
 //!
-//! If the time in a message's id is older than the kept marks, a missing mark does not show that the message is new. A consumer sets such a
-//! message aside, and runs its handler only at an operator's word. Without a consumer the inbox refuses the message.
+//! If the time in a message's id is older than the kept marks, a missing mark does not show that the message
+//! is new. A consumer sets such a message aside, and runs its handler only at an operator's word. Without a
+//! consumer the inbox refuses the message.
 
 use std::sync::LazyLock;
 use std::time::SystemTime;
@@ -18,8 +19,8 @@ const LATE_MESSAGES: &str = "late_messages";
 static IS_ACCEPTED: LazyLock<bool> = LazyLock::new(|| is_accepted(LATE_MESSAGES));
 
 impl Inbox {
-    /// Whether the time in a message's id is so old that the mark of an earlier delivery may be deleted. The margin allows for a server
-    /// whose clock is a day ahead.
+    /// Whether the time in a message's id is so old that the mark of an earlier delivery may be deleted. The
+    /// margin allows for a server whose clock is a day ahead.
     pub(crate) fn is_late(&self, id: &str) -> bool {
         let first_kept = day(SystemTime::now()) - self.window - 1;
         day_in_id(id).is_some_and(|day| day < first_kept)
@@ -30,7 +31,8 @@ impl Inbox {
         self.is_late(id) && !*IS_ACCEPTED
     }
 
-    /// Fails for a late message that no consumer has let through. For a mark in an operation, its initiator has decided.
+    /// Fails for a late message that no consumer has let through. For a mark in an operation, its initiator
+    /// has decided.
     pub(super) fn refuse_late(&self, mark: &Mark) -> Result<(), BoxError> {
         match mark.local_id().is_some_and(|id| self.needs_operator(id)) && !findings::is_in_handler() {
             true => Err(late_error(

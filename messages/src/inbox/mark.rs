@@ -1,10 +1,13 @@
-//! The mark of a message, which is its deduplication record in an inbox, and the days under which the mark is stored.
+//! The mark of a message, which is its deduplication record in an inbox, and the days under which the mark is
+//! stored.
 //!
-//! A message is its source and its id: all else may differ between its copies. Two things are more roundabout than that needs, because
-//! processes that know a UUID only without its source may share the tables and the operations:
+//! A message is its source and its id: all else may differ between its copies. Two things are more roundabout
+//! than that needs, because processes that know a UUID only without its source may share the tables and the
+//! operations:
 //!
 //! - The mark of a UUID has a second row, its *alias*, under the bare UUID.
-//! - An operation refuses unknown fields, so a serialised mark has none for the source. A fingerprint of the source is part of `day`.
+//! - An operation refuses unknown fields, so a serialised mark has none for the source. A fingerprint of the
+//!   source is part of `day`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,8 +19,8 @@ use super::tables::TABLES;
 use crate::message::Message;
 use crate::offset::Offset;
 
-/// Identifies a message by its source and its id. In a distributed transaction the mark is part of an operation, and the branch of that
-/// operation stores it.
+/// Identifies a message by its source and its id. In a distributed transaction the mark is part of an
+/// operation, and the branch of that operation stores it.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(from = "MarkFields", into = "MarkFields")]
 pub struct Mark {
@@ -40,7 +43,8 @@ impl PartialEq for Mark {
 struct MarkFields {
     /// A bare UUID, or else the source and the id.
     id: String,
-    /// Modulo [`TABLES`], the day in the id, or else that of the message's time. For a UUID the quotient is the source's [`fingerprint`].
+    /// Modulo [`TABLES`], the day in the id, or else that of the message's time. For a UUID the quotient is
+    /// the source's [`fingerprint`].
     day: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     offset: Option<Offset>,
@@ -79,11 +83,13 @@ impl Mark {
         self.fields.offset.as_ref()
     }
 
-    /// The days under which a delivery on the day `today` stores the mark. The table of the last one is kept for the whole window.
+    /// The days under which a delivery on the day `today` stores the mark. The table of the last one is kept
+    /// for the whole window.
     ///
-    /// A recent day in the id is enough, because all copies have it. But the table of an old or future day may be truncated soon, and the
-    /// message's time may differ between copies. So any other delivery stores two more marks, under the first day of the current period
-    /// and that of the next one. A redelivery is in the same period or a neighbouring one, so it finds at least one of them.
+    /// A recent day in the id is enough, because all copies have it. But the table of an old or future day
+    /// may be truncated soon, and the message's time may differ between copies. So any other delivery stores
+    /// two more marks, under the first day of the current period and that of the next one. A redelivery is in
+    /// the same period or a neighbouring one, so it finds at least one of them.
     pub(super) fn days(&self, today: i64) -> Vec<i64> {
         if let Some(day) = day_in_id(&self.fields.id).filter(|day| day.abs_diff(today) <= 1) {
             return vec![day];
@@ -93,10 +99,12 @@ impl Mark {
     }
 }
 
-/// Days in a period. Longer than any window, so that the deliveries of a message are at most one period apart.
+/// Days in a period. Longer than any window, so that the deliveries of a message are at most one period
+/// apart.
 pub(super) const PERIOD: i64 = 16;
 
-/// The lowest fingerprint, which is far above any day. The highest, times [`TABLES`], is still exact as a JSON number.
+/// The lowest fingerprint, which is far above any day. The highest, times [`TABLES`], is still exact as a
+/// JSON number.
 const MIN_FINGERPRINT: i64 = 1 << 46;
 
 impl From<&Message> for Mark {
@@ -108,8 +116,9 @@ impl From<&Message> for Mark {
                 fingerprint(&message.source) * TABLES + day.rem_euclid(TABLES),
             ),
             None => {
-                // If the source contains a space, the separator is a NUL, which no text of a message contains. Otherwise the source "a b"
-                // with the id "c" would equal the source "a" with the id "b c".
+                // If the source contains a space, the separator is a NUL, which no text of a message
+                // contains. Otherwise the source "a b" with the id "c" would equal the source "a" with the id
+                // "b c".
                 let separator = if message.source.contains(' ') { '\0' } else { ' ' };
                 (
                     bounded(format!("{}{separator}{}", message.source, message.id)),
@@ -164,7 +173,8 @@ pub(super) fn day_in_id(id: &str) -> Option<i64> {
     i64::try_from(seconds / (24 * 60 * 60)).ok()
 }
 
-/// Parses a UUID that is random or has a time. An id of 32 digits without hyphens does not count, because it may be an MD5 hash.
+/// Parses a UUID that is random or has a time. An id of 32 digits without hyphens does not count, because it
+/// may be an MD5 hash.
 fn unique_uuid(id: &str) -> Option<Uuid> {
     let uuid = Uuid::try_parse(id).ok().filter(|_| id.contains('-'))?;
     let is_unique = uuid.get_variant() == Variant::RFC4122
@@ -185,8 +195,8 @@ pub(super) fn day(time: SystemTime) -> i64 {
     since.div_euclid(24 * 60 * 60)
 }
 
-/// The text, or its hash if a database cannot store it: MariaDB might truncate two long texts to the same value, and PostgreSQL refuses a
-/// NUL.
+/// The text, or its hash if a database cannot store it: MariaDB might truncate two long texts to the same
+/// value, and PostgreSQL refuses a NUL.
 pub(crate) fn bounded(text: String) -> String {
     const BYTES: usize = 200;
     if text.len() <= BYTES && !text.contains('\0') {

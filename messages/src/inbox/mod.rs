@@ -33,8 +33,8 @@ pub(crate) use tables::table_names;
 const DEFAULT_WINDOW: i64 = 7;
 const MAX_WINDOW: i64 = 14;
 
-/// The counter of duplicates. It belongs to the inbox, because a branch of a distributed transaction uses an inbox without a
-/// consumer.
+/// The counter of duplicates. It belongs to the inbox, because a branch of a distributed transaction uses an
+/// inbox without a consumer.
 pub(crate) const REPEATED: &str = "unanimo_consumer_repeated_total";
 
 /// The messages whose effects a consumer has committed.
@@ -50,8 +50,8 @@ pub(crate) const REPEATED: &str = "unanimo_consumer_repeated_total";
 /// # Ok(()) }
 /// ```
 ///
-/// All brokers deliver at least once, even those that promise exactly once. The inbox detects duplicates for seven days after
-/// the effects are committed.
+/// All brokers deliver at least once, even those that promise exactly once. The inbox detects duplicates for
+/// seven days after the effects are committed.
 #[derive(Clone, Debug)]
 pub struct Inbox {
     consumer: Arc<str>,
@@ -63,7 +63,8 @@ pub struct Inbox {
 static TABLES: [&Schema; 1] = [&CONSUMER];
 
 impl Inbox {
-    /// The inbox of a consumer. All processes of the consumer use the same name, which must be unique among the consumers of this database.
+    /// The inbox of a consumer. All processes of the consumer use the same name, which must be unique among
+    /// the consumers of this database.
     pub fn new(consumer: &str) -> Self {
         Self {
             consumer: bounded(consumer.to_owned()).into(),
@@ -72,9 +73,10 @@ impl Inbox {
         }
     }
 
-    /// Keeps marks for this many days after the effects, from 1 to 14, instead of seven. The window has to cover the latest redelivery
-    /// by a broker or an operator. All consumers of a database share the tables, which keep all marks for the longest window. Without a
-    /// [`Consumer`](crate::Consumer), call [`clean_up`](Self::clean_up) daily to record this window.
+    /// Keeps marks for this many days after the effects, from 1 to 14, instead of seven. The window has to
+    /// cover the latest redelivery by a broker or an operator. All consumers of a database share the tables,
+    /// which keep all marks for the longest window. Without a [`Consumer`](crate::Consumer), call
+    /// [`clean_up`](Self::clean_up) daily to record this window.
     #[must_use]
     pub fn window(self, days: u8) -> Self {
         Self {
@@ -83,24 +85,29 @@ impl Inbox {
         }
     }
 
-    /// The offsets of this consumer, for a subscriber that reads a partitioned log. [`once`](Self::once) stores the offset of such a
-    /// message with its effects, so `database` has to be the database that stores the effects.
+    /// The offsets of this consumer, for a subscriber that reads a partitioned log. [`once`](Self::once)
+    /// stores the offset of such a message with its effects, so `database` has to be the database that stores
+    /// the effects.
     pub fn offsets(&self, database: impl Database) -> OffsetStore {
         OffsetStore::new(Arc::clone(&self.consumer), database)
     }
 
-    /// Marks a message in the SQL transaction of its effects, and returns whether the message is new. If it is not, an earlier delivery has
-    /// committed its effects, and the caller can acknowledge it once this transaction has committed.
+    /// Marks a message in the SQL transaction of its effects, and returns whether the message is new. If it
+    /// is not, an earlier delivery has committed its effects, and the caller can acknowledge it once this
+    /// transaction has committed.
     ///
-    /// Waits while another delivery of the message is being handled, or is prepared and in doubt. On PostgreSQL it overrides
-    /// `synchronous_commit = off` for this transaction, because the broker does not redeliver an acknowledged message after a crash.
+    /// Waits while another delivery of the message is being handled, or is prepared and in doubt. On
+    /// PostgreSQL it overrides `synchronous_commit = off` for this transaction, because the broker does not
+    /// redeliver an acknowledged message after a crash.
     ///
     /// # Errors
     ///
-    /// The server cannot mark the message, or a lock wait has timed out. The transaction must be rolled back, and can then be retried.
+    /// The server cannot mark the message, or a lock wait has timed out. The transaction must be rolled back,
+    /// and can then be retried.
     ///
-    /// Or the message has no mark, and its id is a UUID with a time from before the window, so its mark may have expired. This error does
-    /// not occur in the task of a [`Consumer`](crate::Consumer)'s handler, which gets such a message only if an operator has retried it.
+    /// Or the message has no mark, and its id is a UUID with a time from before the window, so its mark may
+    /// have expired. This error does not occur in the task of a [`Consumer`](crate::Consumer)'s handler,
+    /// which gets such a message only if an operator has retried it.
     pub async fn once(&self, sql: &mut impl Sql, message: impl Into<Mark>) -> Result<bool, BoxError> {
         let (mark, today): (Mark, _) = (message.into(), mark::day(SystemTime::now()));
         let is_new = self.mark_on(sql, &mark, today).await?;
@@ -130,7 +137,8 @@ impl Inbox {
 
     async fn insert_mark(&self, sql: &mut impl Sql, mark: &Mark, today: i64) -> Result<bool, BoxError> {
         let days = mark.days(today);
-        // All deliveries of a message go through their common tables in one order, so concurrent ones wait for each other.
+        // All deliveries of a message go through their common tables in one order, so concurrent ones wait
+        // for each other.
         for table in tables::of_days(sql.dialect(), &days) {
             if !table.add(sql, &self.consumer, mark).await? {
                 return Ok(false);
@@ -139,8 +147,9 @@ impl Inbox {
         Ok(true)
     }
 
-    /// Whether the effects of a message are committed. Waits for deliveries in doubt, as [`once`](Self::once) does. Probes by inserting the
-    /// mark; if the message is new, dropping the connection rolls that insert back.
+    /// Whether the effects of a message are committed. Waits for deliveries in doubt, as [`once`](Self::once)
+    /// does. Probes by inserting the mark; if the message is new, dropping the connection rolls that insert
+    /// back.
     pub(crate) async fn has(
         &self,
         mut connection: impl Connection,
@@ -156,8 +165,8 @@ impl Inbox {
         Ok(!is_new)
     }
 
-    /// Records this consumer's window as of today, so that a consumer with a shorter window does not delete its marks. Returns the
-    /// current day, by the server's clock.
+    /// Records this consumer's window as of today, so that a consumer with a shorter window does not delete
+    /// its marks. Returns the current day, by the server's clock.
     pub(crate) async fn keep_marks(&self, connection: &mut impl Connection) -> Result<i64, BoxError> {
         // The server's clock is the same for all processes.
         let today = match connection.dialect() {
@@ -170,18 +179,20 @@ impl Inbox {
         Ok(today)
     }
 
-    /// Deletes the marks of days that are older than all windows, by truncating their tables. The truncation can delay only messages whose
-    /// id has no recent time, because no others are marked in those tables. Returns the number of truncated tables. A
-    /// [`Consumer`](crate::Consumer) does this automatically, every hour.
+    /// Deletes the marks of days that are older than all windows, by truncating their tables. The truncation
+    /// can delay only messages whose id has no recent time, because no others are marked in those tables.
+    /// Returns the number of truncated tables. A [`Consumer`](crate::Consumer) does this automatically, every
+    /// hour.
     ///
     /// # Errors
     ///
-    /// A table cannot be truncated: the role lacks the `TRUNCATE` privilege (`DROP` on MariaDB), or another session holds a lock on it for
-    /// more than a second. Or the dates of the server and this host differ by more than a day. The next call retries, and until then
-    /// the marks stay.
+    /// A table cannot be truncated: the role lacks the `TRUNCATE` privilege (`DROP` on MariaDB), or another
+    /// session holds a lock on it for more than a second. Or the dates of the server and this host differ by
+    /// more than a day. The next call retries, and until then the marks stay.
     pub async fn clean_up(&self, connection: &mut impl Connection) -> Result<usize, BoxError> {
         let today = self.keep_marks(connection).await?;
-        // Marks go to their tables by this host's clock, so a wrong date at the server would truncate current ones.
+        // Marks go to their tables by this host's clock, so a wrong date at the server would truncate current
+        // ones.
         let skew = today.abs_diff(mark::day(SystemTime::now()));
         if skew > 1 {
             return Err(format!(

@@ -1,8 +1,9 @@
 //! The table of a consumer's offsets, and its SQL.
 //!
-//! Each message adds a row with the range of offsets that it covers. A single row for each partition would allow only one transaction at a
-//! time, and a branch in doubt would block the partition. A periodic checkpoint replaces the rows of acknowledged messages, and covers
-//! messages without a row, such as dead letters. A consumer resumes at the first offset after the checkpoint that no row covers.
+//! Each message adds a row with the range of offsets that it covers. A single row for each partition would
+//! allow only one transaction at a time, and a branch in doubt would block the partition. A periodic
+//! checkpoint replaces the rows of acknowledged messages, and covers messages without a row, such as dead
+//! letters. A consumer resumes at the first offset after the checkpoint that no row covers.
 
 use std::ops::Range;
 
@@ -19,7 +20,8 @@ const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3
 const MARIADB_ADD: &str =
     "insert into unanimo_inbox_offsets values (?, ?, ?, ?) on duplicate key update from_offset = from_offset";
 
-/// A checkpoint is the row whose `next_offset` is -1, which no handler locks. It covers all offsets before its `from_offset`.
+/// A checkpoint is the row whose `next_offset` is -1, which no handler locks. It covers all offsets before
+/// its `from_offset`.
 const POSTGRES_CHECKPOINT: &str = "insert into unanimo_inbox_offsets as known values ($1, $2, -1, $3) \
      on conflict (consumer, log, next_offset) do update set from_offset = greatest(known.from_offset, excluded.from_offset)";
 
@@ -30,7 +32,8 @@ static READ_CHECKPOINT: Statement = Statement::new(
     "select from_offset from unanimo_inbox_offsets where consumer = $1 and log = $2 and next_offset = -1",
 );
 
-/// Lowers a checkpoint that has this value, so that writing the value again changes the row. Otherwise MariaDB would flush nothing.
+/// Lowers a checkpoint that has this value, so that writing the value again changes the row. Otherwise
+/// MariaDB would flush nothing.
 static LOWER_CHECKPOINT: Statement = Statement::new(
     "update unanimo_inbox_offsets set from_offset = from_offset - 1 \
      where consumer = $1 and log = $2 and next_offset = -1 and from_offset = $3",
@@ -45,19 +48,21 @@ static READ_RANGES: Statement = Statement::new(
 static DELETE_ALL: Statement =
     Statement::new("delete from unanimo_inbox_offsets where consumer = $1 and log = $2");
 
-/// Disables sequential scans: a plan that was cached while the table was small would scan the rows of all partitions, until the next
-/// `analyze`. Disables JIT compilation, which the cost of a disabled scan would trigger while the index is unusable.
+/// Disables sequential scans: a plan that was cached while the table was small would scan the rows of all
+/// partitions, until the next `analyze`. Disables JIT compilation, which the cost of a disabled scan would
+/// trigger while the index is unusable.
 const POSTGRES_WITHOUT_SCAN: &str =
     "select set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)";
 
 const POSTGRES_COMPACT: &str = "delete from unanimo_inbox_offsets where consumer = $1 and log = $2 \
      and next_offset > $3 and next_offset <= $4";
 
-/// Deletes only one run of adjacent ranges, because a gap between ranges may contain an uncommitted, locked row: that of a dead letter
-/// whose branch is in doubt. The limit is the number of ranges in the run: without it the statement would lock the next row, too.
+/// Deletes only one run of adjacent ranges, because a gap between ranges may contain an uncommitted, locked
+/// row: that of a dead letter whose branch is in doubt. The limit is the number of ranges in the run: without
+/// it the statement would lock the next row, too.
 ///
-/// The statement is a join because a plain `delete` accepts no index hints. Without `force index`, MariaDB 11 uses a full table scan when
-/// the run is long, and fails on any row that a handler has locked.
+/// The statement is a join because a plain `delete` accepts no index hints. Without `force index`, MariaDB 11
+/// uses a full table scan when the run is long, and fails on any row that a handler has locked.
 const MARIADB_COMPACT: &str = "/*M! set statement innodb_lock_wait_timeout = 0, sql_safe_updates = 0 for */ \
      delete /*+ set_var(sql_safe_updates = 0) */ o from \
      (select consumer, log, next_offset from unanimo_inbox_offsets force index (primary) \
@@ -79,7 +84,8 @@ pub(super) trait OffsetTable: Send + Sync {
 
     fn checkpoint<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
 
-    /// Deletes the ranges that end after `after`, and that the checkpoint `next` covers. Returns the `after` of the next compaction.
+    /// Deletes the ranges that end after `after`, and that the checkpoint `next` covers. Returns the `after`
+    /// of the next compaction.
     fn compact<'a>(&'a self, key: OffsetKey<'a>, after: i64, next: i64) -> TableFuture<'a, i64>;
 
     fn reset<'a>(&'a self, key: OffsetKey<'a>, next: i64) -> TableFuture<'a, ()>;
@@ -113,8 +119,8 @@ impl<D: Database> OffsetTable for DatabasePool<D> {
             let mut next = found.first().map(|row| row.integer(0));
             if let Some(next) = &mut next {
                 *next = first_uncovered(*next, &read_ranges(sql, key, *next).await?);
-                // A range or the checkpoint may be visible before it is durable. The commit of these writes returns only when both are
-                // durable.
+                // A range or the checkpoint may be visible before it is durable. The commit of these writes
+                // returns only when both are durable.
                 let values = [key[0], key[1], Value::Integer(*next)];
                 sql.execute(LOWER_CHECKPOINT.text(sql.dialect()), &values).await?;
                 write_checkpoint(sql, key, *next).await?;
@@ -210,7 +216,8 @@ async fn write_checkpoint(
         .map(drop)
 }
 
-/// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are in order.
+/// The first offset from the checkpoint on that no range covers. The ranges end after the checkpoint, and are
+/// in order.
 fn first_uncovered(checkpoint: i64, ranges: &[Range<i64>]) -> i64 {
     let run = ranges
         .chunk_by(follows)

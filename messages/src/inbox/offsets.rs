@@ -1,4 +1,5 @@
-//! A consumer's offsets in a partitioned log, such as a topic of Kafka, stored in the transactions of the effects.
+//! A consumer's offsets in a partitioned log, such as a topic of Kafka, stored in the transactions of the
+//! effects.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,8 @@ use super::offset_table::{OffsetKey, OffsetTable, TableFuture};
 use crate::offset::Offset;
 use crate::outage::Outage;
 
-/// The offsets of a consumer in its database, for a subscriber. See [`Inbox::offsets`](super::Inbox::offsets).
+/// The offsets of a consumer in its database, for a subscriber. See
+/// [`Inbox::offsets`](super::Inbox::offsets).
 ///
 /// A `log` is any text that identifies one partition.
 pub struct OffsetStore {
@@ -39,7 +41,8 @@ impl OffsetStore {
         }
     }
 
-    /// The position of the message at `offset`. `from` is the offset after the previous message, so `from..offset` contains no message.
+    /// The position of the message at `offset`. `from` is the offset after the previous message, so
+    /// `from..offset` contains no message.
     pub fn offset(&self, log: &str, from: i64, offset: i64) -> Offset {
         Offset {
             consumer: self.consumer.to_string(),
@@ -59,8 +62,9 @@ impl OffsetStore {
         with_retry(|| self.table.has_checkpoint(self.key(&log))).await
     }
 
-    /// The offset of the first message whose effects may be missing in the database. None if the partition has no checkpoint. Only the
-    /// partition's current reader may call this, because the result becomes the checkpoint.
+    /// The offset of the first message whose effects may be missing in the database. None if the partition
+    /// has no checkpoint. Only the partition's current reader may call this, because the result becomes the
+    /// checkpoint.
     ///
     /// # Errors
     ///
@@ -70,7 +74,8 @@ impl OffsetStore {
         with_retry(|| self.table.resume(self.key(&log))).await
     }
 
-    /// Stores a checkpoint: all messages before `next` are acknowledged. On failure, logs the error and returns false.
+    /// Stores a checkpoint: all messages before `next` are acknowledged. On failure, logs the error and
+    /// returns false.
     pub async fn checkpoint(&self, log: &str, next: i64) -> bool {
         let log = bounded(log.to_owned());
         let written = self.table.checkpoint(self.key(&log), next).await;
@@ -85,7 +90,8 @@ impl OffsetStore {
         is_written
     }
 
-    /// Replaces all offsets of a partition with a checkpoint at `next`, which may be lower than the current checkpoint.
+    /// Replaces all offsets of a partition with a checkpoint at `next`, which may be lower than the current
+    /// checkpoint.
     ///
     /// # Errors
     ///

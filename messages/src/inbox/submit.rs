@@ -22,20 +22,22 @@ const MARK_MISSING: &str = "a branch has found the message's mark, but the datab
 impl Inbox {
     /// Handles a message in a distributed transaction: every branch commits, or none does.
     ///
-    /// One of the branches, usually the consumer's own service, marks the message in `database` with [`once`](Self::once), and votes No with
-    /// the reason [`HANDLED`] if it is not new. The operation of this branch carries the [`Mark`]. So the mark, the effects in all services
-    /// and the messages in their outboxes commit together.
+    /// One of the branches, usually the consumer's own service, marks the message in `database` with
+    /// [`once`](Self::once), and votes No with the reason [`HANDLED`] if it is not new. The operation of this
+    /// branch carries the [`Mark`]. So the mark, the effects in all services and the messages in their
+    /// outboxes commit together.
     ///
-    /// Processes that handle the message at the same time share one transaction, by an idempotency key. If that transaction was aborted
-    /// at an earlier attempt, the branches run again. If an earlier delivery has committed, the result is `Commit`, too: this call looks
-    /// for the message's mark in `database`. To commit a local change after an abort, such as a rejection, mark the message in `database`,
-    /// in the SQL transaction of that change.
+    /// Processes that handle the message at the same time share one transaction, by an idempotency key. If
+    /// that transaction was aborted at an earlier attempt, the branches run again. If an earlier delivery has
+    /// committed, the result is `Commit`, too: this call looks for the message's mark in `database`. To
+    /// commit a local change after an abort, such as a rejection, mark the message in `database`, in the SQL
+    /// transaction of that change.
     ///
     /// # Errors
     ///
-    /// As [`Client::submit_with_key`], or `database` cannot be reached, or lacks a mark that the branch has found. The outcome may be
-    /// unknown: the handler should return the error, and the next attempt learns the outcome. Also refuses a message from before the
-    /// window, as [`once`](Self::once) does.
+    /// As [`Client::submit_with_key`], or `database` cannot be reached, or lacks a mark that the branch has
+    /// found. The outcome may be unknown: the handler should return the error, and the next attempt learns
+    /// the outcome. Also refuses a message from before the window, as [`once`](Self::once) does.
     pub async fn submit(
         &self,
         client: &Client,
@@ -53,22 +55,23 @@ impl Inbox {
         let key = self.idempotency_key(&mark)?;
         let new_abort = match client.submit_with_key(&key, branches.clone(), timeout).await {
             Ok((transaction, Decision::Abort(reason))) => {
-                // A transaction from before this call belongs to an earlier attempt with the same idempotency key. The cause of its abort
-                // may have been temporary, so the branches run again.
+                // A transaction from before this call belongs to an earlier attempt with the same idempotency
+                // key. The cause of its abort may have been temporary, so the branches run again.
                 let created_at = UNIX_EPOCH + Duration::from_millis(transaction.timestamp().unix_ms() + 1);
                 (created_at > began && !is_duplicate(&reason)).then_some(reason)
             }
             Ok((_, Decision::Commit)) => return Ok(Decision::Commit),
-            // The operations differ from those of an earlier attempt with this key: the service was upgraded, or the mark has a different
-            // offset. Or a restored cluster refuses the key; the mark alone keeps the effects from being repeated.
+            // The operations differ from those of an earlier attempt with this key: the service was upgraded,
+            // or the mark has a different offset. Or a restored cluster refuses the key; the mark alone keeps
+            // the effects from being repeated.
             Err(SubmitError::Refused {
                 reason: ErrorReason::RequestMismatch | ErrorReason::WrongCluster,
                 ..
             }) => None,
             Err(error) => return Err(error.into()),
         };
-        // The abort reason may be another branch's No vote even if the message is a duplicate, so only the mark shows whether the message
-        // was handled.
+        // The abort reason may be another branch's No vote even if the message is a duplicate, so only the
+        // mark shows whether the message was handled.
         if self.has(database.connect().await?, message).await? {
             return Ok(Decision::Commit);
         }

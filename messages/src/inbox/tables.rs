@@ -1,7 +1,8 @@
 //! A ring of daily tables for deduplication marks.
 //!
-//! Old marks are deleted by truncating the table of a day, which needs no scan, and does not block the marks of recent messages. On MariaDB
-//! the partitions of a single table would share a lock. The set of tables is fixed, so a late clean-up does no harm.
+//! Old marks are deleted by truncating the table of a day, which needs no scan, and does not block the marks
+//! of recent messages. On MariaDB the partitions of a single table would share a lock. The set of tables is
+//! fixed, so a late clean-up does no harm.
 
 use std::sync::LazyLock;
 
@@ -9,7 +10,8 @@ use unanimo_sql::{BoxError, Dialect, FORCE_SYNCHRONOUS_COMMIT, Sql, Value};
 
 use super::mark::{Mark, PERIOD};
 
-/// Number of tables: one for each day of `in_use` with the longest window, plus some spare days in which the oldest table is truncated.
+/// Number of tables: one for each day of `in_use` with the longest window, plus some spare days in which the
+/// oldest table is truncated.
 pub(super) const TABLES: i64 = 40;
 
 /// The initial count of an alias, which duplicates do not raise to zero.
@@ -18,13 +20,16 @@ const ALIAS: i32 = -1_000_000_000;
 /// The statements for the table of a day.
 pub(super) struct DayTable {
     pub(super) name: String,
-    /// Inserts the mark. Changes one row if the message is new. On PostgreSQL its conflict target makes it fail without the primary key,
-    /// which `pg_restore` adds after the rows: every message would count as new.
+    /// Inserts the mark. Changes one row if the message is new. On PostgreSQL its conflict target makes it
+    /// fail without the primary key, which `pg_restore` adds after the rows: every message would count as
+    /// new.
     insert: String,
-    /// As `insert`, for an alias and its mark, each with the consumer. An alias has a negative count of deliveries. It makes a process
-    /// that ignores the source of a UUID wait for this delivery, and skip the message.
+    /// As `insert`, for an alias and its mark, each with the consumer. An alias has a negative count of
+    /// deliveries. It makes a process that ignores the source of a UUID wait for this delivery, and skip the
+    /// message.
     insert_with_alias: String,
-    /// Counts a duplicate in the row of a bare UUID, unless that is an alias. Such a row is the mark of this UUID for all sources.
+    /// Counts a duplicate in the row of a bare UUID, unless that is an alias. Such a row is the mark of this
+    /// UUID for all sources.
     count_bare: String,
     /// Counts a duplicate in the mark's row. None if `insert` does so.
     count: Option<String>,
@@ -77,8 +82,8 @@ pub(super) fn expired(dialect: Dialect, today: i64, window: i64) -> impl Iterato
         .map(|(_, table)| table)
 }
 
-/// The days whose marks are needed. Each end has two days of margin: one for clock skew, and one because an id dated within a day of today
-/// is marked only in the table of its date.
+/// The days whose marks are needed. Each end has two days of margin: one for clock skew, and one because an
+/// id dated within a day of today is marked only in the table of its date.
 fn in_use(today: i64, window: i64) -> impl Iterator<Item = i64> {
     today - window - 2..=today + PERIOD + 2
 }
@@ -108,14 +113,15 @@ impl DayTable {
                 let values = [key[0], Value::Text(alias), key[0], key[1]];
                 match sql.execute(&self.insert_with_alias, &values).await? {
                     2 => true,
-                    // Only the bare UUID existed. PostgreSQL counts an existing row as none, and MariaDB as two.
+                    // Only the bare UUID existed. PostgreSQL counts an existing row as none, and MariaDB as
+                    // two.
                     1 | 3 => sql.execute(&self.count_bare, &values[..2]).await? == 0,
                     _ => false,
                 }
             }
         };
-        // The mark of the first delivery may be visible before it is durable. Because of this write, the commit of the current
-        // transaction returns only when that mark is durable, too.
+        // The mark of the first delivery may be visible before it is durable. Because of this write, the
+        // commit of the current transaction returns only when that mark is durable, too.
         if !is_new && let Some(count) = &self.count {
             sql.execute(count, &key).await?;
         }
@@ -175,7 +181,8 @@ mod tests {
     use super::*;
     use crate::inbox::{DEFAULT_WINDOW, MAX_WINDOW};
 
-    /// Whether the second delivery finds a mark of the first one, in a table that was not truncated between the two.
+    /// Whether the second delivery finds a mark of the first one, in a table that was not truncated between
+    /// the two.
     fn is_detected(marks: [&Mark; 2], first: (i64, i64), second: (i64, i64), window: i64) -> bool {
         let indexes = |mark: &Mark, today| mark.days(today).into_iter().map(index).collect::<Vec<_>>();
         let (before, after) = (indexes(marks[0], first.1), indexes(marks[1], second.1));

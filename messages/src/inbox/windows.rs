@@ -1,4 +1,5 @@
-//! The deduplication window of each consumer of a database. The consumers share the tables, which keep all marks for the longest window.
+//! The deduplication window of each consumer of a database. The consumers share the tables, which keep all
+//! marks for the longest window.
 
 use unanimo_sql::{BoxError, Connection, Dialect, Statement, Value};
 
@@ -8,8 +9,9 @@ const POSTGRES_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, 
 const MARIADB_KEEP: &str = "insert into unanimo_inbox_windows (consumer, days, last_day) values (?, ?, ?) \
                             on duplicate key update last_day = values(last_day)";
 
-/// Reads the longest window. Ignores consumers that last ran (`last_day`) more than their window ago, because all their marks have expired.
-/// The two extra days are for clocks that differ by a day, and for the current day, which is incomplete.
+/// Reads the longest window. Ignores consumers that last ran (`last_day`) more than their window ago, because
+/// all their marks have expired. The two extra days are for clocks that differ by a day, and for the current
+/// day, which is incomplete.
 static SELECT_MAX_WINDOW: Statement =
     Statement::new("select max(days) from unanimo_inbox_windows where last_day + days + 2 >= $1");
 

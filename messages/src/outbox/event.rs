@@ -32,7 +32,8 @@ const OWN_ATTRIBUTES: [&str; 9] = [
     "type",
 ];
 
-/// Begin the names of this library's headers, of attributes at Kafka and RabbitMQ, and of headers that NATS takes as commands.
+/// Begin the names of this library's headers, of attributes at Kafka and RabbitMQ, and of headers that NATS
+/// takes as commands.
 const RESERVED_PREFIXES: [&str; 4] = ["unanimo-", "ce_", "cloudevents_", "nats-"];
 
 /// An event to send.
@@ -84,9 +85,10 @@ impl EventWithHeaders<'_> {
         self
     }
 
-    /// Sets a header, and replaces an earlier one of this name. The name is sent in lower case. It has up to 128 ASCII letters, digits,
-    /// `-`, `_` and `.`; one that begins with `ce-` is a CloudEvents attribute, such as `ce-dataschema`. The value is any text that is not
-    /// empty and has no control character. An event may have 64 headers, with 8 KiB of names and values.
+    /// Sets a header, and replaces an earlier one of this name. The name is sent in lower case. It has up to
+    /// 128 ASCII letters, digits, `-`, `_` and `.`; one that begins with `ce-` is a CloudEvents attribute,
+    /// such as `ce-dataschema`. The value is any text that is not empty and has no control character. An
+    /// event may have 64 headers, with 8 KiB of names and values.
     pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
         self.headers.insert(name.to_ascii_lowercase(), value.into());
         self

@@ -1,9 +1,10 @@
 //! Writes a message, under the lock of its key.
 //!
-//! The relay sends the messages of a key by their positions. A sender locks the key before it draws a position, and keeps the lock until
-//! its transaction ends, so that is the order of the commits. The lock is that of the key's row in `unanimo_outbox_keys`: a transaction may
-//! have any number of row locks, and a prepared one keeps them across a restart of the server. The row means nothing while it is unlocked,
-//! so senders insert it when they need it, and the relay deletes it.
+//! The relay sends the messages of a key by their positions. A sender locks the key before it draws a
+//! position, and keeps the lock until its transaction ends, so that is the order of the commits. The lock is
+//! that of the key's row in `unanimo_outbox_keys`: a transaction may have any number of row locks, and a
+//! prepared one keeps them across a restart of the server. The row means nothing while it is unlocked, so
+//! senders insert it when they need it, and the relay deletes it.
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
@@ -13,10 +14,12 @@ use uuid::Uuid;
 
 use super::{EventWithHeaders, SendError};
 
-/// `where false` locks an existing row without writing a new version of it, so a hot key leaves no dead rows. PostgreSQL evaluates the
-/// outer condition, and with it the lock, before the columns and their defaults, such as the position.
+/// `where false` locks an existing row without writing a new version of it, so a hot key leaves no dead rows.
+/// PostgreSQL evaluates the outer condition, and with it the lock, before the columns and their defaults,
+/// such as the position.
 ///
-/// Also overrides `synchronous_commit = off`, with which the relay could send a message whose transaction a crash then undoes.
+/// Also overrides `synchronous_commit = off`, with which the relay could send a message whose transaction a
+/// crash then undoes.
 macro_rules! postgres {
     ($columns:literal, $values:literal) => {
         concat!(
@@ -35,14 +38,15 @@ macro_rules! postgres {
 
 /// Changes the key's row, because a prepared XA branch may lose the locks of rows that it has only read.
 ///
-/// If the transaction that has inserted this row rolls back, InnoDB gives those who wait for it a lock on the gap that it leaves, which
-/// would block the inserts of other keys. So each sender first inserts two rows of its own, which confine that gap to its key.
+/// If the transaction that has inserted this row rolls back, InnoDB gives those who wait for it a lock on the
+/// gap that it leaves, which would block the inserts of other keys. So each sender first inserts two rows of
+/// its own, which confine that gap to its key.
 const MARIADB_LOCK: &str = "insert into unanimo_outbox_keys (hash, fence) values (?, ?), (?, ?), (?, 0) \
      on duplicate key update turns = turns + 1";
 
-/// Tells the relay which gaps between positions may still get a row. If `innodb_autoinc_lock_mode` is below 2, `insert … select` makes the
-/// server insert the rows in the order of their positions. Otherwise the relay probes the shared lock on the slot, for which senders do not
-/// wait for each other.
+/// Tells the relay which gaps between positions may still get a row. If `innodb_autoinc_lock_mode` is below
+/// 2, `insert … select` makes the server insert the rows in the order of their positions. Otherwise the relay
+/// probes the shared lock on the slot, for which senders do not wait for each other.
 macro_rules! mariadb {
     ($columns:literal, $values:literal) => {
         concat!(
@@ -112,7 +116,8 @@ pub(super) async fn insert(
     match sql.execute(statement(dialect, has_headers), &values).await {
         Ok(0) if dialect == Dialect::MariaDb => Err(SendError::NoSlots),
         Ok(_) => Ok(()),
-        // Each driver has its own type for the error's code, but the server names the first unknown column in any language.
+        // Each driver has its own type for the error's code, but the server names the first unknown column in
+        // any language.
         Err(error) if has_headers && error_chain(&*error).contains("content_type") => {
             Err(SendError::Database(MissingColumns(error).into()))
         }

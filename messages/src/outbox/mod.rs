@@ -1,4 +1,5 @@
-//! The outbox: a service writes messages in its SQL transaction, and a [relay](crate::Relay) sends them after the commit.
+//! The outbox: a service writes messages in its SQL transaction, and a [relay](crate::Relay) sends them after
+//! the commit.
 
 mod event;
 mod insert;
@@ -17,21 +18,24 @@ pub use event::{Event, EventWithHeaders, MAX_CHARACTERS, MAX_PAYLOAD};
 
 /// Sends messages to one topic, in the SQL transactions of the service.
 ///
-/// A message becomes visible to the relay with the commit of its transaction. A branch of a distributed transaction commits after the
-/// decision. In a `Reservation`, send from `confirm`, because `reserve` commits before the decision, which may be an abort.
+/// A message becomes visible to the relay with the commit of its transaction. A branch of a distributed
+/// transaction commits after the decision. In a `Reservation`, send from `confirm`, because `reserve` commits
+/// before the decision, which may be an abort.
 ///
 /// # Order
 ///
-/// **Messages of one key reach the broker in the order in which their transactions have committed**, and messages of one transaction in
-/// the order in which it has sent them. Messages of different keys, or topics, have no order.
+/// **Messages of one key reach the broker in the order in which their transactions have committed**, and
+/// messages of one transaction in the order in which it has sent them. Messages of different keys, or topics,
+/// have no order.
 ///
-/// The order needs a lock: the first message with a key locks this key until the end of the transaction, as an update locks a row. So
-/// send messages after the other statements of a transaction. To avoid deadlocks, all transactions that send messages with several keys
-/// should use these keys in the same order. A branch in doubt keeps the lock of each key for which it has sent a message.
-/// Transactions without a common key do not wait for each other, and a transaction may send any number of keys.
+/// The order needs a lock: the first message with a key locks this key until the end of the transaction, as
+/// an update locks a row. So send messages after the other statements of a transaction. To avoid deadlocks,
+/// all transactions that send messages with several keys should use these keys in the same order. A branch in
+/// doubt keeps the lock of each key for which it has sent a message. Transactions without a common key do not
+/// wait for each other, and a transaction may send any number of keys.
 ///
-/// Like an update, a send may fail with a deadlock, or above read committed with a serialization failure, if another transaction has
-/// recently sent a message with the key. Retry the transaction.
+/// Like an update, a send may fail with a deadlock, or above read committed with a serialization failure, if
+/// another transaction has recently sent a message with the key. Retry the transaction.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     topic: String,
@@ -41,11 +45,12 @@ pub struct Outbox {
 /// The message is not in the outbox.
 #[derive(Debug, Error)]
 pub enum SendError {
-    /// A text is empty, too long, or has a control character, which headers do not allow; or a header's name is not allowed. Nothing was
-    /// written, and the transaction can continue.
+    /// A text is empty, too long, or has a control character, which headers do not allow; or a header's name
+    /// is not allowed. Nothing was written, and the transaction can continue.
     #[error("the message's {name} {problem}")]
     Malformed {
-        /// The invalid part: `topic`, `key`, `kind`, `trace parent`, `content type`, one `header`, or all `headers`.
+        /// The invalid part: `topic`, `key`, `kind`, `trace parent`, `content type`, one `header`, or all
+        /// `headers`.
         name: &'static str,
         /// A description of the problem, including the limit.
         problem: String,
@@ -75,8 +80,8 @@ impl Outbox {
         }
     }
 
-    /// An outbox for the same topic, whose messages continue the trace of this W3C `traceparent` header. By default they continue the
-    /// sender's current trace, such as that of a distributed transaction's branch.
+    /// An outbox for the same topic, whose messages continue the trace of this W3C `traceparent` header. By
+    /// default they continue the sender's current trace, such as that of a distributed transaction's branch.
     #[must_use]
     pub fn traced(&self, trace_parent: impl Into<String>) -> Self {
         Self {
@@ -85,8 +90,8 @@ impl Outbox {
         }
     }
 
-    /// Writes a message within an SQL transaction, with one statement, or two on MariaDB. Takes an [`Event`] or an
-    /// [`EventWithHeaders`].
+    /// Writes a message within an SQL transaction, with one statement, or two on MariaDB. Takes an [`Event`]
+    /// or an [`EventWithHeaders`].
     ///
     /// # Errors
     ///
@@ -113,9 +118,10 @@ impl Outbox {
         OUTBOX.statements(dialect)
     }
 
-    /// Creates or migrates the tables. Several processes may call this concurrently. The relay creates the tables, too, when it
-    /// starts. While a transaction uses an outbox that lacks the columns for headers, they are left for the relay to add. After a
-    /// logical copy, this also advances the outbox's sequence past the copied messages.
+    /// Creates or migrates the tables. Several processes may call this concurrently. The relay creates the
+    /// tables, too, when it starts. While a transaction uses an outbox that lacks the columns for headers,
+    /// they are left for the relay to add. After a logical copy, this also advances the outbox's sequence
+    /// past the copied messages.
     ///
     /// # Errors
     ///

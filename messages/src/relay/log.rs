@@ -1,7 +1,8 @@
-//! Follows PostgreSQL's write-ahead log by logical replication, which reports messages as soon as they are committed.
+//! Follows PostgreSQL's write-ahead log by logical replication, which reports messages as soon as they are
+//! committed.
 //!
-//! The log only triggers reads of the outbox, so no message is lost when the replication fails. Therefore the replication slot is
-//! temporary, and the server retains no log files while the relay is down.
+//! The log only triggers reads of the outbox, so no message is lost when the replication fails. Therefore the
+//! replication slot is temporary, and the server retains no log files while the relay is down.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,9 +20,9 @@ use unanimo_sql::postgres::replication::{LogEvent, Replication};
 use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::{BoxError, with_timeout};
 
-/// Reads the publication for logical replication of the outbox: its name as a literal for the replication protocol, or null if it is
-/// missing; the statement that creates it; and the prefix of replication slots. The publication contains only positions, or whole rows
-/// before PostgreSQL 15.
+/// Reads the publication for logical replication of the outbox: its name as a literal for the replication
+/// protocol, or null if it is missing; the statement that creates it; and the prefix of replication slots.
+/// The publication contains only positions, or whole rows before PostgreSQL 15.
 const PUBLICATION: &str = "select \
     (select quote_literal(quote_ident(pubname)) from pg_publication_rel join pg_publication publication on publication.oid = prpubid \
     where prrelid = outbox.oid and pubinsert and starts_with(pubname::text, 'unanimo_outbox') limit 1), \
@@ -33,8 +34,8 @@ const PUBLICATION: &str = "select \
 /// Timeout for the start of the replication, which waits for running transactions.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Creating a slot waits for running transactions, and the server keeps log files until then. The timeout limits this wait, because one
-/// of the transactions may be a branch in doubt.
+/// Creating a slot waits for running transactions, and the server keeps log files until then. The timeout
+/// limits this wait, because one of the transactions may be a branch in doubt.
 const SET_LOCK_TIMEOUT: &str = "set lock_timeout = '60s'";
 
 /// Interval at which the relay confirms what it has read, so that the server can delete log files.
@@ -47,15 +48,17 @@ const MAX_UNANSWERED: u32 = 60;
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Initial and maximum backoff before the relay rereads the outbox, if a transaction that the log has reported is not visible yet.
+/// Initial and maximum backoff before the relay rereads the outbox, if a transaction that the log has
+/// reported is not visible yet.
 const INITIAL_REREAD_BACKOFF: Duration = Duration::from_millis(1);
 const MAX_REREAD_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Maximum number of queued transactions. Further transactions are not queued: the pending reads find their messages.
+/// Maximum number of queued transactions. Further transactions are not queued: the pending reads find their
+/// messages.
 const TRANSACTIONS: usize = 1024;
 
-/// Reads `wal_level`, whether it is too low, and the synchronous standbys. From version 19 on the server raises the level when a slot is
-/// created.
+/// Reads `wal_level`, whether it is too low, and the synchronous standbys. From version 19 on the server
+/// raises the level when a slot is created.
 const SETTINGS: &str = "select current_setting('wal_level'), \
                         current_setting('wal_level') <> 'logical' and current_setting('server_version_num')::int < 190000, \
                         current_setting('synchronous_standby_names')";
@@ -63,8 +66,8 @@ const SETTINGS: &str = "select current_setting('wal_level'), \
 /// The committed transactions with messages, as the log reports them.
 pub(crate) struct Log {
     committed: mpsc::Receiver<u32>,
-    /// Reported transactions that no read has seen. The log reports a transaction before it is visible: with a synchronous standby, a
-    /// network round trip earlier.
+    /// Reported transactions that no read has seen. The log reports a transaction before it is visible: with
+    /// a synchronous standby, a network round trip earlier.
     unseen: Vec<u32>,
     reread_backoff: Backoff,
     is_followed: Arc<AtomicBool>,
@@ -118,8 +121,8 @@ impl Log {
     }
 }
 
-/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. `transaction` is only the lower 32 bits of the id,
-/// as the log reports it.
+/// Whether a committed transaction is visible to a snapshot such as `800:810:803,807`. `transaction` is only
+/// the lower 32 bits of the id, as the log reports it.
 fn is_visible_in(snapshot: &str, transaction: u32) -> bool {
     let mut parts = snapshot.split(':').skip(1);
     let mut numbers = || {
@@ -178,8 +181,8 @@ impl Follower {
                     }
                 }
                 _ = confirm.tick() => {
-                    // While the server decodes a large transaction, it neither replies nor reports later transactions, so the relay
-                    // polls.
+                    // While the server decodes a large transaction, it neither replies nor reports later
+                    // transactions, so the relay polls.
                     self.is_followed.store(unanswered == 0, Ordering::Relaxed);
                     if unanswered == MAX_UNANSWERED {
                         return Err("replication connection timed out: no reply for a minute".into());
@@ -247,7 +250,8 @@ async fn publication(sql: &Sql) -> Result<(String, String), BoxError> {
     Ok((name, found.try_get(2)?))
 }
 
-/// Decodes the output of the plugin `pgoutput`, which sends transactions one at a time, each after its commit.
+/// Decodes the output of the plugin `pgoutput`, which sends transactions one at a time, each after its
+/// commit.
 #[derive(Debug, Default)]
 struct Changes {
     /// The current transaction. None once its first message was reported.
@@ -255,11 +259,12 @@ struct Changes {
 }
 
 impl Changes {
-    /// Processes an event of the plugin. Returns the current transaction's id at its first insert into the outbox, and otherwise `None`.
+    /// Processes an event of the plugin. Returns the current transaction's id at its first insert into the
+    /// outbox, and otherwise `None`.
     fn observe(&mut self, change: &[u8]) -> Option<u32> {
         match change.first()? {
-            // The transaction id follows a position and a time. Before PostgreSQL 15, transactions without messages are
-            // reported as well.
+            // The transaction id follows a position and a time. Before PostgreSQL 15, transactions without
+            // messages are reported as well.
             b'B' => {
                 let number = change.get(17..21)?.try_into().ok()?;
                 self.transaction = Some(u32::from_be_bytes(number));

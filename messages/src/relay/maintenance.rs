@@ -1,6 +1,8 @@
-//! The background work of the active relay: it deletes the unlocked rows of `unanimo_outbox_keys`, and retries a deferred migration.
+//! The background work of the active relay: it deletes the unlocked rows of `unanimo_outbox_keys`, and
+//! retries a deferred migration.
 //!
-//! Each round opens a connection of its own, so that it delays no message. A failed round is logged, and the next one makes up for it.
+//! Each round opens a connection of its own, so that it delays no message. A failed round is logged, and the
+//! next one makes up for it.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
 
-/// The first rounds come sooner, because the branches in doubt that defer a migration usually end soon after a start.
+/// The first rounds come sooner, because the branches in doubt that defer a migration usually end soon after
+/// a start.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -19,8 +22,8 @@ pub(super) const BATCH: usize = 1000;
 
 /// A database whose outbox is maintained.
 pub(super) trait Maintenance: Send + Sync + 'static {
-    /// Deletes the unlocked rows of keys, without waiting for the others. Then applies the deferred migrations, and returns the SQL of
-    /// those that are still missing.
+    /// Deletes the unlocked rows of keys, without waiting for the others. Then applies the deferred
+    /// migrations, and returns the SQL of those that are still missing.
     fn maintain(&self) -> impl Future<Output = Result<Option<String>, BoxError>> + Send;
 }
 

@@ -1,12 +1,14 @@
 //! The outbox in MariaDB or MySQL.
 //!
-//! The positions of a key are assigned in the order of its commits, but positions of different keys become visible in any order. So each
-//! read also covers the [gaps](Gaps) between the positions of earlier reads. A dirty read shows whether a gap has uncommitted rows; if it
-//! has none, its transaction was rolled back. If `innodb_autoinc_lock_mode` is 2, that holds only for
-//! [settled](SettledPositions) positions, because the server may assign further positions before it has inserted the row of an earlier one.
+//! The positions of a key are assigned in the order of its commits, but positions of different keys become
+//! visible in any order. So each read also covers the [gaps](Gaps) between the positions of earlier reads. A
+//! dirty read shows whether a gap has uncommitted rows; if it has none, its transaction was rolled back. If
+//! `innodb_autoinc_lock_mode` is 2, that holds only for [settled](SettledPositions) positions, because the
+//! server may assign further positions before it has inserted the row of an earlier one.
 //!
-//! A snapshot may contain a commit but not an earlier one, because transactions may end while the server is collecting the snapshot's list
-//! of open transactions. So before messages are returned, the dirty read also looks for earlier messages of their keys.
+//! A snapshot may contain a commit but not an earlier one, because transactions may end while the server is
+//! collecting the snapshot's list of open transactions. So before messages are returned, the dirty read also
+//! looks for earlier messages of their keys.
 
 mod connection;
 mod gaps;
@@ -38,8 +40,8 @@ pub(crate) use connection::MariaDbOutbox;
 /// Interval between a standby relay's attempts to take over.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval of checks for rare changes: a switchover, keys that an operator has released, a truncated outbox, and gaps of rolled back
-/// transactions.
+/// Interval of checks for rare changes: a switchover, keys that an operator has released, a truncated outbox,
+/// and gaps of rolled back transactions.
 const CHANGE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
@@ -48,20 +50,22 @@ const PAGE_BYTES: u64 = 8 << 20;
 /// Maximum rows of open transactions in one look-up.
 const OPEN_ROWS: usize = 10_000;
 
-/// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over. MySQL would
-/// answer [`CHECK_CHANGES`] from statistics that are up to a day old.
+/// `wait_timeout` makes the server close the connection of a dead relay, so that another one takes over.
+/// MySQL would answer [`CHECK_CHANGES`] from statistics that are up to a day old.
 const SETTINGS: &str = "set session wait_timeout = 30, innodb_lock_wait_timeout = 30 /*!80000 , information_schema_stats_expiry = 0 */; \
      set session transaction isolation level read committed";
 
 /// The lock that allows only one active relay for each database. MySQL has no `md5` from 9.6 on.
 const LOCK: &str = "select get_lock(concat('unanimo_outbox/', /*M! md5(database()) */ /*!80000 left(sha2(database(), 256), 32) */), 0)";
 
-/// InnoDB makes a commit visible before its log is on disk, and a crash in between would undo the commit. So before the relay sends
-/// messages, it commits a change of its own, which returns only when the log is on disk up to that point. The change is to the relay's own
-/// row, because a service may lock any other row for a long time.
+/// InnoDB makes a commit visible before its log is on disk, and a crash in between would undo the commit. So
+/// before the relay sends messages, it commits a change of its own, which returns only when the log is on
+/// disk up to that point. The change is to the relay's own row, because a service may lock any other row for
+/// a long time.
 const FLUSH: &str = "insert into unanimo_outbox_turns (slot, turns) values (4096, 1) on duplicate key update turns = turns + 1";
 
-/// Reads whether the server is read-only, whether an operator has released a key, and the position of the next message.
+/// Reads whether the server is read-only, whether an operator has released a key, and the position of the
+/// next message.
 const CHECK_CHANGES: &str = "select concat(@@read_only) not in ('0', 'OFF'), exists (select 1 from unanimo_outbox_refused where is_released), \
      (select auto_increment from information_schema.tables where table_schema = database() and table_name = 'unanimo_outbox')";
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
@@ -90,8 +94,9 @@ impl MariaDbDatabase {
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
         let mut outbox = MariaDbOutbox::new(self.connector.connect().await?, self.source.clone());
-        // Resets server settings that would break the relay: `sql_safe_updates` refuses deletes that use a join, and `max_join_size`
-        // refuses each read of a backlog, because the cost estimate ignores `limit`.
+        // Resets server settings that would break the relay: `sql_safe_updates` refuses deletes that use a
+        // join, and `max_join_size` refuses each read of a backlog, because the cost estimate ignores
+        // `limit`.
         outbox
             .run("set sql_safe_updates = 0, sql_big_selects = 1")
             .await?;
@@ -117,7 +122,8 @@ pub(crate) struct MariaDbStore {
     /// None if the server inserts the rows in the order of their positions.
     settled: Option<SettledPositions>,
     next_check: Instant,
-    /// The positions of rows that were invisible to the last read's snapshot, although later messages with the same key were visible.
+    /// The positions of rows that were invisible to the last read's snapshot, although later messages with
+    /// the same key were visible.
     invisible_rows: HashSet<i64>,
     _maintenance: AbortOnDropHandle<()>,
 }
@@ -163,7 +169,8 @@ impl Store for MariaDbStore {
             self.next_check = Instant::now() + CHANGE_CHECK_INTERVAL;
             let (is_read_only, is_released, next): (bool, bool, Option<i64>) =
                 self.outbox.value(CHECK_CHANGES).await?;
-            // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
+            // After a switchover only a new connection reaches the primary, whose outbox has the new
+            // messages.
             if is_read_only {
                 return Err(READ_ONLY.into());
             }
@@ -183,8 +190,8 @@ impl Store for MariaDbStore {
                 settled.record_probe(self.gaps.after(), &self.outbox.rows(settled::PROBE).await?);
             }
         }
-        // The list in the query starts with the empty string, which matches no topic. It is written `x''`, because an `sql_mode` may turn
-        // `''` into null.
+        // The list in the query starts with the empty string, which matches no topic. It is written `x''`,
+        // because an `sql_mode` may turn `''` into null.
         let topics: String = except
             .iter()
             .map(|topic| format!(", {}", literal(topic)))
@@ -240,8 +247,8 @@ impl Store for MariaDbStore {
     }
 
     async fn delete(&mut self, positions: &[i64]) -> Result<(), BoxError> {
-        // Looks up each row by its key, because a scan would wait for the locked rows of open transactions. Without the hint, MariaDB 11
-        // scans a table of a few rows.
+        // Looks up each row by its key, because a scan would wait for the locked rows of open transactions.
+        // Without the hint, MariaDB 11 scans a table of a few rows.
         let delete = format!(
             "delete one from json_table('[{}]', '$[*]' columns (deleted bigint path '$')) listed \
              straight_join unanimo_outbox one force index (primary) on one.position = listed.deleted",
@@ -262,8 +269,8 @@ impl Store for MariaDbStore {
 }
 
 impl MariaDbStore {
-    /// Drops the gaps of rolled back transactions and deleted rows. Returns the rows in the remaining gaps. The gaps from position `newest`
-    /// on were created by the last read.
+    /// Drops the gaps of rolled back transactions and deleted rows. Returns the rows in the remaining gaps.
+    /// The gaps from position `newest` on were created by the last read.
     async fn read_gaps(&mut self, newest: i64) -> Result<Vec<GapRow>, BoxError> {
         let mut found = self.read_gaps_from(i64::MIN).await?;
         // A large open transaction would otherwise keep all later gaps from being dropped.
@@ -295,9 +302,9 @@ impl MariaDbStore {
     }
 }
 
-/// Whether a gap has a row that precedes a message of the same key, and that is not in `invisible_rows` yet. Updates that set. Each such
-/// row causes only one reread, because a service that writes to the table without this library may leave the row uncommitted for a long
-/// time.
+/// Whether a gap has a row that precedes a message of the same key, and that is not in `invisible_rows` yet.
+/// Updates that set. Each such row causes only one reread, because a service that writes to the table without
+/// this library may leave the row uncommitted for a long time.
 fn must_reread(invisible_rows: &mut HashSet<i64>, rows: &[OutboxRow], gap_rows: &[GapRow]) -> bool {
     // The highest position of each key.
     let last: HashMap<(&str, &str), i64> = rows

@@ -69,8 +69,8 @@ impl RelayMetrics {
         }
     }
 
-    /// Sets whether this relay is active. If it is not, another relay may be active, so the gauges of unavailable topics and
-    /// stopped keys are reset.
+    /// Sets whether this relay is active. If it is not, another relay may be active, so the gauges of
+    /// unavailable topics and stopped keys are reset.
     pub(crate) fn set_active(&self, is_active: bool) {
         self.active.set(is_active.into());
         if !is_active {
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn the_readme_names_exactly_the_exported_metrics() {
-        let page = include_str!("../../README.md");
+        let page = include_str!("../../../docs/reference/message-metrics.md");
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted.filter(|name| name.starts_with("unanimo_relay_")).collect();
         let mut all = ALL.to_vec();

@@ -43,18 +43,21 @@ pub use refused_messages::RefusedMessage;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 
-/// Sends the messages of a service's outbox to a broker, each after the commit of its transaction, and deletes those that the broker has
-/// confirmed.
+/// Sends the messages of a service's outbox to a broker, each after the commit of its transaction, and
+/// deletes those that the broker has confirmed.
 ///
-/// Any number of relays may run, in the service's processes or in separate ones. One is active. When it ends, a standby takes over within
-/// seconds, and resends some messages, with the same ids.
+/// Any number of relays may run, in the service's processes or in separate ones. One is active. When it ends,
+/// a standby takes over within seconds, and resends some messages, with the same ids.
 ///
-/// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message permanently, the relay records
-///   the reason, and the key waits for an operator.
-/// - **A backlog costs no memory.** The relay holds at most 2048 messages in memory, with at most 32 MiB of payloads plus one read.
-/// - **The database and the broker may be unreachable.** The relay logs each outage once, and retries until it ends.
-/// - **An unavailable topic, such as a full queue, does not stop the others**, as long as fewer than 512 are unavailable, and
-///   their first messages take less than 128 MiB together. Beyond that all topics wait until one recovers.
+/// - **The messages of a key keep [their order](crate::Outbox#order).** If the broker refuses a message
+///   permanently, the relay records the reason, and the key waits for an operator.
+/// - **A backlog costs no memory.** The relay holds at most 2048 messages in memory, with at most 32 MiB of
+///   payloads plus one read.
+/// - **The database and the broker may be unreachable.** The relay logs each outage once, and retries until
+///   it ends.
+/// - **An unavailable topic, such as a full queue, does not stop the others**, as long as fewer than 512 are
+///   unavailable, and their first messages take less than 128 MiB together. Beyond that all topics wait until
+///   one recovers.
 ///
 /// Dropping this handle stops the relay.
 #[derive(Debug)]
@@ -76,7 +79,8 @@ impl Relay {
         Self::start_boxed(options, Arc::new(publisher)).await
     }
 
-    /// [`start`](Self::start) without type parameters: the relay is compiled here, and not again in each program that runs one.
+    /// [`start`](Self::start) without type parameters: the relay is compiled here, and not again in each
+    /// program that runs one.
     fn start_boxed(
         options: RelayOptions,
         publisher: Arc<dyn AnyPublisher>,
@@ -105,7 +109,8 @@ impl Relay {
         })
     }
 
-    /// Shuts down gracefully: stops sending, waits a few seconds for messages in flight, and lets another relay take over.
+    /// Shuts down gracefully: stops sending, waits a few seconds for messages in flight, and lets another
+    /// relay take over.
     pub async fn stop(mut self) {
         self.stop.send_replace(true);
         if let Some(task) = self.task.take() {
@@ -160,7 +165,8 @@ async fn run_sessions<D: OutboxDatabase>(relay: RelayTask<D>, mut stop: watch::R
             Err(panicked) => panicked.into(),
         };
         relay.metrics.count_failed_session();
-        // Uses the time of the database's last reply, not the session's duration: the session may have hung on a single call.
+        // Uses the time of the database's last reply, not the session's duration: the session may have hung
+        // on a single call.
         if *relay.answered_at.borrow() > begun + MAX_BACKOFF {
             backoff.reset();
             reported.clear();

@@ -11,22 +11,23 @@ use unanimo_sql::BoxError;
 /// Options of a relay. Start from [`RelayOptions::new`] and change fields.
 #[derive(Clone)]
 pub struct RelayOptions {
-    /// The connection string of the service's database, as `unanimo-postgres` and `unanimo-mariadb` take it: `postgres://…` or
-    /// `mariadb://…`. A server on another machine needs a certificate for its host name, unless the connection string disables this
-    /// check.
+    /// The connection string of the service's database, as `unanimo-postgres` and `unanimo-mariadb` take it:
+    /// `postgres://…` or `mariadb://…`. A server on another machine needs a certificate for its host name,
+    /// unless the connection string disables this check.
     pub url: String,
     /// The name of the service, which is the source of its messages.
     pub source: String,
-    /// A file with the database's password, read for each new connection, so that a changed one needs no restart. Default none.
+    /// A file with the database's password, read for each new connection, so that a changed one needs no
+    /// restart. Default none.
     pub password_file: Option<PathBuf>,
-    /// A file with the trusted CA certificates (PEM), for MariaDB. On PostgreSQL, set `sslrootcert` in the connection string instead.
-    /// Default: the system trust store.
+    /// A file with the trusted CA certificates (PEM), for MariaDB. On PostgreSQL, set `sslrootcert` in the
+    /// connection string instead. Default: the system trust store.
     pub issuers: Option<PathBuf>,
     /// Maximum number of unconfirmed messages at the broker, each with a different key. Default 256.
     pub in_flight: usize,
-    /// Reads new messages as soon as logical replication reports their commit, within milliseconds, instead of polling. PostgreSQL needs
-    /// `wal_level = logical`, and the role needs the attribute `REPLICATION`. While replication is unavailable, the relay polls. Default
-    /// false.
+    /// Reads new messages as soon as logical replication reports their commit, within milliseconds, instead
+    /// of polling. PostgreSQL needs `wal_level = logical`, and the role needs the attribute `REPLICATION`.
+    /// While replication is unavailable, the relay polls. Default false.
     pub follow_log: bool,
     /// Polling interval while logical replication is active.
     #[doc(hidden)]
@@ -94,7 +95,8 @@ pub enum RelayError {
         /// The Cargo feature to enable.
         feature: &'static str,
     },
-    /// The source is empty, too long, or has a control character, so that no consumer could read the messages.
+    /// The source is empty, too long, or has a control character, so that no consumer could read the
+    /// messages.
     #[error("the source {problem}: set it to the name of the service")]
     Source {
         /// A description of the problem, including the limit.

@@ -1,9 +1,11 @@
 //! The outbox in PostgreSQL.
 //!
-//! The positions of a key are assigned in the order of its commits, but positions of different keys become visible in any order, and a
-//! branch in doubt may delay one for hours. So a read cannot simply continue after the highest position. Instead it returns the rows that
-//! are visible to its snapshot, but were not visible to the previous one, selected by the ids of the transactions that have written them.
-//! If there are too many rows for one read, further reads return the rest in pages, by position, between the same two snapshots.
+//! The positions of a key are assigned in the order of its commits, but positions of different keys become
+//! visible in any order, and a branch in doubt may delay one for hours. So a read cannot simply continue
+//! after the highest position. Instead it returns the rows that are visible to its snapshot, but were not
+//! visible to the previous one, selected by the ids of the transactions that have written them. If there are
+//! too many rows for one read, further reads return the rest in pages, by position, between the same two
+//! snapshots.
 //!
 //! This also avoids scans of deleted rows, which may be millions while an old transaction delays the vacuum.
 
@@ -32,41 +34,44 @@ use crate::relay::refused_messages::RefusedMessage;
 use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
 use crate::relay::stored_headers::{HEADER_COLUMNS, parse_headers};
 
-/// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP handshake, which the kernel
-/// completes even for a frozen server.
+/// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP
+/// handshake, which the kernel completes even for a frozen server.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between a standby relay's attempts to take over.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of positions in one read of a backlog, so that the read does not time out even if it skips all their messages.
+/// Maximum number of positions in one read of a backlog, so that the read does not time out even if it skips
+/// all their messages.
 const MAX_SCAN_POSITIONS: i64 = 200_000;
 
 /// Maximum bytes of payloads in one read. A larger message is returned alone.
 const PAGE_BYTES: i64 = 8 << 20;
 
-/// The table's size changes quickly, so the server's statistics may be outdated. These settings force an index plan, which the server makes
-/// once. Parallel plans are disabled, because starting their workers takes ten times as long as a usual read. The relay's commits need not
-/// be durable: if one is lost, the messages that it has deleted are resent.
+/// The table's size changes quickly, so the server's statistics may be outdated. These settings force an
+/// index plan, which the server makes once. Parallel plans are disabled, because starting their workers takes
+/// ten times as long as a usual read. The relay's commits need not be durable: if one is lost, the messages
+/// that it has deleted are resent.
 const SETTINGS: &str = "set enable_seqscan = off; set enable_bitmapscan = off; set enable_hashjoin = off; set enable_mergejoin = off; \
                         set jit = off; set max_parallel_workers_per_gather = 0; set plan_cache_mode = force_generic_plan; \
                         set synchronous_commit = off; set statement_timeout = '60s'; set lock_timeout = '30s'";
 
-/// After this idle time the server closes the session of a paused relay, so that another one takes over. Even under backpressure a live
-/// relay runs a query every ten seconds.
+/// After this idle time the server closes the session of a paused relay, so that another one takes over. Even
+/// under backpressure a live relay runs a query every ten seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sets the session's idle timeout to `$1`. PostgreSQL 13 lacks the setting.
 const LIMIT_IDLE_SESSION: &str =
     "select set_config(name, $1, false) from pg_settings where name = 'idle_session_timeout'";
 
-/// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have one. Returns the table's OID,
-/// or null if another relay has the lock.
+/// The lock that allows only one active relay for a table `unanimo_outbox`, of which each schema may have
+/// one. Returns the table's OID, or null if another relay has the lock.
 const LOCK: &str = "select case when pg_try_advisory_lock(hashtextextended('unanimo_outbox', outbox::bigint)) then outbox end \
                     from (values ('unanimo_outbox'::regclass::oid)) found (outbox)";
 
-/// Replaces transaction ids that this server has not reached yet: after a restore from a dump, the rows carry another server's ids.
-/// Changes one batch, because a whole backlog may take longer than [`TIMEOUT`]. Starts at the id `$1`, and returns the batch's last id.
+/// Replaces transaction ids that this server has not reached yet: after a restore from a dump, the rows carry
+/// another server's ids. Changes one batch, because a whole backlog may take longer than [`TIMEOUT`]. Starts
+/// at the id `$1`, and returns the batch's last id.
 const ADOPT: &str = "with batch as (select position, written_by from unanimo_outbox \
                      where written_by >= greatest(pg_snapshot_xmax(pg_current_snapshot()), $1::text::xid8) \
                      order by written_by limit 10000), \
@@ -85,8 +90,8 @@ const LAST: &str = "select coalesce(max(position), 0) from unanimo_outbox";
 /// The first position above `$1`.
 const NEXT: &str = "select position from unanimo_outbox where position > $1 order by position limit 1";
 
-/// Rows that have become visible since the snapshot `$4`, selected by `written_by`: the index on the position would also scan deleted
-/// rows.
+/// Rows that have become visible since the snapshot `$4`, selected by `written_by`: the index on the position
+/// would also scan deleted rows.
 static READ_NEW: LazyLock<String> = LazyLock::new(|| {
     read(
         "select * from unanimo_outbox where written_by >= pg_snapshot_xmax($4::text::pg_snapshot) \
@@ -107,11 +112,13 @@ static READ_BETWEEN: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Deletes only in the table with the OID `$2`: in a recreated table these positions may belong to unsent messages.
+/// Deletes only in the table with the OID `$2`: in a recreated table these positions may belong to unsent
+/// messages.
 const DELETE: &str =
     "delete from unanimo_outbox where position = any($1) and 'unanimo_outbox'::regclass::oid = $2";
 
-/// Deletes at most `$2` unlocked rows of keys above the hash `$1`. Returns the last hash, or null if there are none.
+/// Deletes at most `$2` unlocked rows of keys above the hash `$1`. Returns the last hash, or null if there
+/// are none.
 const DELETE_KEYS: &str = "with deleted as (delete from unanimo_outbox_keys where hash = any(array(\
                            select hash from unanimo_outbox_keys where hash > $1 order by hash limit $2 for update skip locked)) \
                            returning hash) select max(hash) from deleted";
@@ -125,12 +132,15 @@ const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
 
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 
-/// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row total at most `$3` bytes.
+/// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row
+/// total at most `$3` bytes.
 ///
-/// Returns a row even if there is no message, because each row also contains the snapshot, whether an operator has released a stopped
-/// key, the number of messages before the byte limit is applied, the table's OID, and whether the server is read-only.
+/// Returns a row even if there is no message, because each row also contains the snapshot, whether an
+/// operator has released a stopped key, the number of messages before the byte limit is applied, the table's
+/// OID, and whether the server is read-only.
 ///
-/// `offset 0` forces one index look-up per row. An anti join planned for an empty table would compare each row with all stopped keys.
+/// `offset 0` forces one index look-up per row. An anti join planned for an empty table would compare each
+/// row with all stopped keys.
 fn read(rows: &str, order: &str) -> String {
     format!(
         "with found as materialized (select * from ({rows}) one where aggregatetype <> all($1::text[]) \
@@ -146,7 +156,8 @@ fn read(rows: &str, order: &str) -> String {
     )
 }
 
-/// The refused messages above the position `$1`, at most `$2`. The first fourteen columns are those of [`read`].
+/// The refused messages above the position `$1`, at most `$2`. The first fourteen columns are those of
+/// [`read`].
 static REFUSED: LazyLock<String> = LazyLock::new(|| {
     format!(
         "select '', false, 1::bigint, one.position, id::text, one.aggregatetype, one.aggregateid, type, payload, one.time, \
@@ -255,8 +266,8 @@ impl Backlog {
         self.after.saturating_add(MAX_SCAN_POSITIONS).min(self.last)
     }
 
-    /// The last position of the gap that follows `next_stop`. A gap may span any number of reads, for example after a restart of the
-    /// sequence.
+    /// The last position of the gap that follows `next_stop`. A gap may span any number of reads, for example
+    /// after a restart of the sequence.
     async fn skip_gap(&self, outbox: &PostgresOutbox) -> Result<i64, BoxError> {
         let stop = self.next_stop();
         if stop == self.last {
@@ -334,7 +345,8 @@ impl Store for PostgresStore {
             }
         };
         let first = found.first().ok_or("the database returned no snapshot")?;
-        // A recreated table has a different advisory lock, and its rows may have transaction ids that precede `read_until`.
+        // A recreated table has a different advisory lock, and its rows may have transaction ids that precede
+        // `read_until`.
         if first.try_get::<_, u32>(14)? != self.table {
             return Err("the table unanimo_outbox was recreated".into());
         }
@@ -504,7 +516,8 @@ mod tests {
 
     use super::*;
 
-    /// Opens an outbox on its own server, which runs until the first element of the returned tuple is dropped.
+    /// Opens an outbox on its own server, which runs until the first element of the returned tuple is
+    /// dropped.
     async fn open_store(settings: &[(&str, &str)]) -> ((PostgresServer, tempfile::TempDir), PostgresStore) {
         let folder = tempfile::tempdir().unwrap();
         let server = PostgresServer::start(&folder.path().join("server"), settings).unwrap();

@@ -1,11 +1,13 @@
-//! Tracks which messages in the relay's memory may be sent, have to wait, or were confirmed. This module does no IO.
+//! Tracks which messages in the relay's memory may be sent, have to wait, or were confirmed. This module does
+//! no IO.
 //!
 //! - At most one message of a key is in flight, so that the messages of a key keep their order at any broker.
 //! - A refused message stops its key until an operator retries or discards it.
-//! - When the broker is unavailable for a topic, the relay retries one message of the topic with backoff, and drops the others from
-//!   memory, so that a full queue takes no memory from other topics. When the broker accepts messages for the topic again, the relay
-//!   first finishes its current pass over the outbox, and then reads the dropped messages in another pass. If it started again
-//!   immediately, a queue that is often full would starve the topics behind its backlog.
+//! - When the broker is unavailable for a topic, the relay retries one message of the topic with backoff, and
+//!   drops the others from memory, so that a full queue takes no memory from other topics. When the broker
+//!   accepts messages for the topic again, the relay first finishes its current pass over the outbox, and
+//!   then reads the dropped messages in another pass. If it started again immediately, a queue that is often
+//!   full would starve the topics behind its backlog.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -16,7 +18,8 @@ use unanimo_core::participant::Backoff;
 use crate::message::Message;
 use crate::publisher::PublishError;
 
-/// Maximum messages in memory, and maximum bytes. The bytes of retried messages count towards [`RETRIED_BYTES`] instead.
+/// Maximum messages in memory, and maximum bytes. The bytes of retried messages count towards
+/// [`RETRIED_BYTES`] instead.
 const MESSAGES: usize = 2048;
 const BYTES: usize = 32 << 20;
 
@@ -26,7 +29,8 @@ const OVERHEAD: usize = 512;
 /// Maximum characters of the reason that is stored with a refused message.
 const REASON: usize = 2000;
 
-/// With this many unavailable topics, or this many bytes in their retried messages, the whole broker counts as unavailable.
+/// With this many unavailable topics, or this many bytes in their retried messages, the whole broker counts
+/// as unavailable.
 const UNAVAILABLE_TOPICS: usize = 512;
 const RETRIED_BYTES: usize = 128 << 20;
 
@@ -97,7 +101,8 @@ pub(crate) struct Queues {
     outages: BTreeMap<String, TopicOutage>,
     /// Topics that are available again, and whose dropped messages are read in the next pass.
     recovered: BTreeSet<String>,
-    /// The sizes of all messages in memory or in flight, and of confirmed messages that are not deleted from the outbox yet, by position.
+    /// The sizes of all messages in memory or in flight, and of confirmed messages that are not deleted from
+    /// the outbox yet, by position.
     held: HashMap<i64, usize>,
     bytes: usize,
     confirmed: Vec<i64>,
@@ -160,8 +165,8 @@ impl Queues {
         }
     }
 
-    /// The next message to send. None if there is none, or too many calls are in flight. The caller passes the result of each publish to
-    /// [`finish`](Self::finish).
+    /// The next message to send. None if there is none, or too many calls are in flight. The caller passes
+    /// the result of each publish to [`finish`](Self::finish).
     pub(crate) fn next(&mut self, now: Instant) -> Option<OutboxRow> {
         if self.in_flight >= self.max_in_flight {
             return None;
@@ -299,7 +304,8 @@ impl Queues {
         self.outages.len()
     }
 
-    /// Ends a pass over the outbox. Called when a read reaches the end of the outbox, or when no more messages fit in memory.
+    /// Ends a pass over the outbox. Called when a read reaches the end of the outbox, or when no more
+    /// messages fit in memory.
     pub(crate) fn end_pass(&mut self) {
         self.must_rewind |= !self.recovered.is_empty();
     }
@@ -308,7 +314,8 @@ impl Queues {
         self.outages.contains_key(topic)
     }
 
-    /// The positions of confirmed messages, to be deleted from the outbox and then passed to [`forget`](Self::forget).
+    /// The positions of confirmed messages, to be deleted from the outbox and then passed to
+    /// [`forget`](Self::forget).
     pub(crate) fn confirmed(&self) -> Vec<i64> {
         self.confirmed.clone()
     }
@@ -319,7 +326,8 @@ impl Queues {
         self.release(deleted.iter().copied());
     }
 
-    /// The refusals that have to be stored. After that the caller passes their count to [`forget_refusals`](Self::forget_refusals).
+    /// The refusals that have to be stored. After that the caller passes their count to
+    /// [`forget_refusals`](Self::forget_refusals).
     pub(crate) fn refused(&self) -> Vec<Refusal> {
         self.refused.clone()
     }
@@ -329,7 +337,8 @@ impl Queues {
         self.refused.drain(..refusals);
     }
 
-    /// Whether the next read has to start at the beginning of the outbox, because dropped messages can be sent. The call clears the flag.
+    /// Whether the next read has to start at the beginning of the outbox, because dropped messages can be
+    /// sent. The call clears the flag.
     pub(crate) fn must_rewind(&mut self) -> bool {
         let must_read = std::mem::take(&mut self.must_rewind);
         if must_read {

@@ -11,12 +11,15 @@ use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::postgres::{PostgresDatabase, PostgresOutbox};
 use crate::relay::refused_messages::RefusedMessage;
 
-/// The messages of an outbox that the broker has refused, for operators. Works with or without a running relay.
+/// The messages of an outbox that the broker has refused, for operators. Works with or without a running
+/// relay.
 ///
-/// On MariaDB all calls fail after one was cancelled or has timed out: drop this value, which releases its row locks, and connect again.
+/// On MariaDB all calls fail after one was cancelled or has timed out: drop this value, which releases its
+/// row locks, and connect again.
 pub struct Refusals {
     outbox: OutboxConnection,
-    /// Stays set if a call of `discard` fails or is cancelled, so that the next call rolls its transaction back.
+    /// Stays set if a call of `discard` fails or is cancelled, so that the next call rolls its transaction
+    /// back.
     is_in_transaction: bool,
 }
 
@@ -102,7 +105,8 @@ impl Refusals {
         Ok(count.unsigned_abs())
     }
 
-    /// As [`count_behind`](Self::count_behind), for all refused messages, by their number. Counts of zero are left out.
+    /// As [`count_behind`](Self::count_behind), for all refused messages, by their number. Counts of zero are
+    /// left out.
     ///
     /// # Errors
     ///
@@ -123,7 +127,8 @@ impl Refusals {
         Ok(counts.into_iter().map(count).collect())
     }
 
-    /// Lets the relay send a refused message again, and then those behind it. False if there is no such message.
+    /// Lets the relay send a refused message again, and then those behind it. False if there is no such
+    /// message.
     ///
     /// # Errors
     ///
@@ -201,7 +206,8 @@ const POSTGRES_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from
      on refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid \
      where not refused.is_released and one.position > refused.position group by refused.position";
 
-/// Forces the order of the join: with outdated statistics the server would scan the outbox once for each stopped key.
+/// Forces the order of the join: with outdated statistics the server would scan the outbox once for each
+/// stopped key.
 #[cfg(feature = "mariadb")]
 const MARIADB_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from unanimo_outbox one \
      straight_join unanimo_outbox_refused refused force index (primary) \

@@ -23,11 +23,13 @@ use crate::relay::store::Store;
 /// Maximum messages in one read.
 const PAGE: usize = 512;
 
-/// Polling intervals while idle and while busy. With a longer interval each read and each deletion has a larger batch.
+/// Polling intervals while idle and while busy. With a longer interval each read and each deletion has a
+/// larger batch.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(60);
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Linger: minimum time between two reads that logical replication has triggered, so that the second one returns a batch.
+/// Linger: minimum time between two reads that logical replication has triggered, so that the second one
+/// returns a batch.
 const LINGER: Duration = Duration::from_millis(2);
 
 /// Interval at which stopped keys are counted.
@@ -52,7 +54,8 @@ pub(crate) struct RelaySession {
     publisher: Arc<dyn AnyPublisher>,
     queues: Queues,
     calls: JoinSet<Call>,
-    /// Polling backoff while busy, because a broker may take a minute to reply. Reset when a message is read or confirmed.
+    /// Polling backoff while busy, because a broker may take a minute to reply. Reset when a message is read
+    /// or confirmed.
     busy_backoff: Backoff,
     metrics: Arc<RelayMetrics>,
     /// When the database last answered all calls of an iteration.
@@ -96,8 +99,8 @@ impl RelaySession {
                 self.metrics.set_stopped(stopped);
                 count_at = begun + COUNT_INTERVAL;
             }
-            // Checked before the read: a long pause is safe only if replication was active before the read, because replication does not
-            // report commits from before its start.
+            // Checked before the read: a long pause is safe only if replication was active before the read,
+            // because replication does not report commits from before its start.
             let log_pause = store.log_pause();
             let has_more = self.read(store).await?;
             // Calls to the broker continue during the clean-up.
@@ -114,8 +117,8 @@ impl RelaySession {
                 Some(pause) if self.queues.is_idle() => pause,
                 _ => IDLE_POLL_INTERVAL,
             };
-            // Backpressure: at the limit of calls or of memory, new messages would only wait. A later read returns them in a larger
-            // batch.
+            // Backpressure: at the limit of calls or of memory, new messages would only wait. A later read
+            // returns them in a larger batch.
             let wakes_on_commit = self.queues.has_free_calls() && self.queues.room() >= PAGE;
             let waiting = async {
                 let committed = async {
@@ -219,7 +222,8 @@ impl RelaySession {
             PublishOutcome::Unavailable { reason } => {
                 let causes = self.causes.get(&topic);
                 let must_log = causes.is_none_or(|causes| causes.needs_logging(&reason));
-                // If the same line was logged recently, it is postponed: a later retry logs it, unless the outage is over by then.
+                // If the same line was logged recently, it is postponed: a later retry logs it, unless the
+                // outage is over by then.
                 if must_log && self.admit_log_line(format!("{topic}: {reason}")) {
                     self.causes.entry(topic.clone()).or_default().add(&reason);
                     tracing::warn!(%topic, %reason, "publish failed; messages wait in the outbox, retrying with backoff");
@@ -231,7 +235,8 @@ impl RelaySession {
         }
     }
 
-    /// Rate limit for equal log lines. Returns true, and records the time, unless the text was logged recently.
+    /// Rate limit for equal log lines. Returns true, and records the time, unless the text was logged
+    /// recently.
     fn admit_log_line(&mut self, text: String) -> bool {
         let now = Instant::now();
         if self.reported.len() >= REPORTS {
@@ -344,7 +349,8 @@ pub(crate) mod tests {
         assert!((600..1200).contains(&calls), "{calls} in a minute");
     }
 
-    /// An outbox that is read like MariaDB's: rows of skipped topics count towards a page, so skipping them takes time.
+    /// An outbox that is read like MariaDB's: rows of skipped topics count towards a page, so skipping them
+    /// takes time.
     struct SkippingOutbox {
         rows: BTreeMap<i64, OutboxRow>,
         after: i64,

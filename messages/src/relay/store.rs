@@ -16,7 +16,8 @@ pub(crate) const READ_ONLY: &str = "the server has become read-only, as after a 
 pub(crate) trait OutboxDatabase: Send + Sync + 'static {
     type Store: Store;
 
-    /// Connects, and waits until no other relay is active. While it waits, it sets `answered_at` after each answer.
+    /// Connects, and waits until no other relay is active. While it waits, it sets `answered_at` after each
+    /// answer.
     fn open(
         &self,
         answered_at: &watch::Sender<Instant>,
@@ -25,15 +26,17 @@ pub(crate) trait OutboxDatabase: Send + Sync + 'static {
 
 /// The outbox, owned by one relay. After an error it is opened again.
 pub(crate) trait Store: Send {
-    /// Reads messages whose commits are durable. Successive reads return the messages of a key in the order of their commits, and each
-    /// message once, until [`rewind`](Self::rewind). Messages of the topics `except` and of stopped keys are left out.
+    /// Reads messages whose commits are durable. Successive reads return the messages of a key in the order
+    /// of their commits, and each message once, until [`rewind`](Self::rewind). Messages of the topics
+    /// `except` and of stopped keys are left out.
     fn read(
         &mut self,
         except: &[String],
         limit: usize,
     ) -> impl Future<Output = Result<Page, BoxError>> + Send;
 
-    /// The polling interval while [`committed`](Self::committed) reports new messages without delay; otherwise `None`.
+    /// The polling interval while [`committed`](Self::committed) reports new messages without delay;
+    /// otherwise `None`.
     fn log_pause(&self) -> Option<Duration> {
         None
     }

@@ -1,4 +1,5 @@
-//! Commands that a saga sends to itself, through the outbox and the saga's topic. Other services send messages to the same topic.
+//! Commands that a saga sends to itself, through the outbox and the saga's topic. Other services send
+//! messages to the same topic.
 
 use unanimo_sql::{BoxError, Sql};
 
@@ -6,8 +7,9 @@ use crate::dead_letters::RUN_COMMAND;
 use crate::message::Message;
 use crate::outbox::{Event, Outbox};
 
-/// Whether a message is a saga's own command. Do not discard such a dead letter, because the saga would pause for up to twelve hours, and
-/// then repeat the step: [skip](super::Sagas::skip) the step or [compensate](super::Sagas::compensate) the saga instead.
+/// Whether a message is a saga's own command. Do not discard such a dead letter, because the saga would pause
+/// for up to twelve hours, and then repeat the step: [skip](super::Sagas::skip) the step or
+/// [compensate](super::Sagas::compensate) the saga instead.
 pub fn is_command(message: &Message) -> bool {
     Command::read(message).is_some()
 }

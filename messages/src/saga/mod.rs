@@ -1,7 +1,8 @@
-//! Sagas: sequences of transactions, and of calls to external services, that are compensated if a later one fails.
+//! Sagas: sequences of transactions, and of calls to external services, that are compensated if a later one
+//! fails.
 //!
-//! A saga sends itself commands through the service's outbox, so it continues after any crash, in any process of the service. The readme
-//! says when to use a saga.
+//! A saga sends itself commands through the service's outbox, so it continues after any crash, in any process
+//! of the service. The readme says when to use a saga.
 
 mod command;
 mod operators;
@@ -53,10 +54,10 @@ type MessageHandler<S> = Box<dyn Fn(&mut S, &Message) -> Result<(), BoxError> + 
 
 /// A kind of saga: its steps, which change a state `S` and run on connections `C`.
 ///
-/// The state is stored as JSON between the steps. If an earlier version of the service has begun a saga, the current version continues it
-/// with its own steps, which it finds by name. So a new version must keep the names and the order of the steps, and the fields of the
-/// state. It may add steps, compensations, and fields with a default. A process that lacks one of these leaves the saga to a process
-/// that has it.
+/// The state is stored as JSON between the steps. If an earlier version of the service has begun a saga, the
+/// current version continues it with its own steps, which it finds by name. So a new version must keep the
+/// names and the order of the steps, and the fields of the state. It may add steps, compensations, and fields
+/// with a default. A process that lacks one of these leaves the saga to a process that has it.
 pub struct Saga<C, S> {
     name: String,
     plan: Plan<C, S>,
@@ -102,12 +103,12 @@ where
         self
     }
 
-    /// Sets the handler that applies an incoming message to its saga's state. A message to a saga is sent to the saga's topic, with the
-    /// saga's id as its key. It may arrive at any time, even before a step waits for it, and after the end of the saga. After each message
-    /// a waiting step is called again.
+    /// Sets the handler that applies an incoming message to its saga's state. A message to a saga is sent to
+    /// the saga's topic, with the saga's id as its key. It may arrive at any time, even before a step waits
+    /// for it, and after the end of the saga. After each message a waiting step is called again.
     ///
-    /// If the function returns an error, the message becomes a [dead letter](crate::DeadLetters). Return an error if the message is too
-    /// late for any step, such as a payment after the cancellation.
+    /// If the function returns an error, the message becomes a [dead letter](crate::DeadLetters). Return an
+    /// error if the message is too late for any step, such as a payment after the cancellation.
     #[must_use]
     pub fn on_message(
         self,
@@ -119,20 +120,23 @@ where
         }
     }
 
-    /// Keeps a saga for this long after its end, instead of 30 days. Until then no other saga can begin with its id.
+    /// Keeps a saga for this long after its end, instead of 30 days. Until then no other saga can begin with
+    /// its id.
     #[must_use]
     pub fn retention(self, retention: Duration) -> Self {
         Self { retention, ..self }
     }
 
-    /// Begins a saga in the SQL transaction of the change that causes it. That transaction may be a branch of a distributed transaction, or
-    /// the `confirm` of a `Reservation`, but not its `reserve`. Returns false, and does nothing, if there is a saga with this id.
-    /// On MariaDB such a duplicate waits for a running SQL step of that saga, and delays its next step until the transaction ends.
+    /// Begins a saga in the SQL transaction of the change that causes it. That transaction may be a branch of
+    /// a distributed transaction, or the `confirm` of a `Reservation`, but not its `reserve`. Returns false,
+    /// and does nothing, if there is a saga with this id. On MariaDB such a duplicate waits for a running SQL
+    /// step of that saga, and delays its next step until the transaction ends.
     ///
     /// # Errors
     ///
-    /// The saga has no steps, the id is empty, has a control character or more than 128 bytes, or the state has more than 8 MiB or
-    /// cannot be read back from JSON: nothing was written. Or a statement has failed, and the transaction has to be rolled back.
+    /// The saga has no steps, the id is empty, has a control character or more than 128 bytes, or the state
+    /// has more than 8 MiB or cannot be read back from JSON: nothing was written. Or a statement has failed,
+    /// and the transaction has to be rolled back.
     pub async fn begin(&self, sql: &mut impl Sql, id: &str, state: &S) -> Result<bool, BoxError> {
         if self.plan.0.is_empty() {
             return Err(format!("the saga {} has no steps: add them with Saga::step", self.name).into());
@@ -158,8 +162,9 @@ where
         Ok(is_new)
     }
 
-    /// Runs the steps of all sagas of this kind until `stop` completes. The subscription is to the saga's topic. Any number of processes
-    /// may run sagas of the same kind, as with a [`Consumer`]. The relay of the service's outbox has to run, too.
+    /// Runs the steps of all sagas of this kind until `stop` completes. The subscription is to the saga's
+    /// topic. Any number of processes may run sagas of the same kind, as with a [`Consumer`]. The relay of
+    /// the service's outbox has to run, too.
     ///
     /// Dropping the future stops the sagas immediately, and loses nothing: any process can continue them.
     pub async fn run<B, D>(

@@ -19,9 +19,9 @@ use crate::dead_letters::{
 
 /// The sagas of one kind, for operators.
 ///
-/// A step or a compensation that fails repeatedly becomes a [dead letter](crate::DeadLetters), with the saga's id as its key. This saga
-/// then waits for an operator, and others continue. A message that a saga refuses also becomes a dead letter, which blocks later messages
-/// to the saga, but not its steps.
+/// A step or a compensation that fails repeatedly becomes a [dead letter](crate::DeadLetters), with the
+/// saga's id as its key. This saga then waits for an operator, and others continue. A message that a saga
+/// refuses also becomes a dead letter, which blocks later messages to the saga, but not its steps.
 pub struct Sagas<D: Database> {
     saga: String,
     pool: DatabasePool<D>,
@@ -46,7 +46,8 @@ pub struct Instance {
     pub state: Bytes,
 }
 
-/// An operator's request failed. After a [`Database`](Self::Database) error a command may still have been sent.
+/// An operator's request failed. After a [`Database`](Self::Database) error a command may still have been
+/// sent.
 #[derive(Debug, Error)]
 pub enum SagaError {
     /// There is no such saga.
@@ -136,9 +137,10 @@ impl<D: Database> Sagas<D> {
             .collect::<Result<Vec<_>, BoxError>>()?)
     }
 
-    /// Retries the current step or compensation within about a second, with as many attempts as for a new one. Also retries the messages
-    /// that the saga has refused, and restarts a saga whose command was discarded. A call whose key may have expired is not made: the
-    /// saga stops again, until [`repeat_call`](Self::repeat_call) or [`skip`](Self::skip).
+    /// Retries the current step or compensation within about a second, with as many attempts as for a new
+    /// one. Also retries the messages that the saga has refused, and restarts a saga whose command was
+    /// discarded. A call whose key may have expired is not made: the saga stops again, until
+    /// [`repeat_call`](Self::repeat_call) or [`skip`](Self::skip).
     ///
     /// # Errors
     ///
@@ -147,9 +149,10 @@ impl<D: Database> Sagas<D> {
         self.send(id, Command::Run, None).await
     }
 
-    /// As [`retry`](Self::retry), even if the [lifetime of the call's key](super::Step::key_lifetime) has passed. Ask the external service
-    /// first: if an earlier attempt has taken effect, this repeats the effect. The step or compensation in `seen` begins anew, and so do
-    /// its timeout and the lifetime of its key, which stays the same.
+    /// As [`retry`](Self::retry), even if the [lifetime of the call's key](super::Step::key_lifetime) has
+    /// passed. Ask the external service first: if an earlier attempt has taken effect, this repeats the
+    /// effect. The step or compensation in `seen` begins anew, and so do its timeout and the lifetime of its
+    /// key, which stays the same.
     ///
     /// # Errors
     ///
@@ -158,8 +161,8 @@ impl<D: Database> Sagas<D> {
         self.send(&seen.id, Command::Run, Some(seen)).await
     }
 
-    /// Continues as if the step or compensation in `seen` had succeeded, for example because an operator has done its work by
-    /// hand.
+    /// Continues as if the step or compensation in `seen` had succeeded, for example because an operator has
+    /// done its work by hand.
     ///
     /// # Errors
     ///
@@ -168,8 +171,8 @@ impl<D: Database> Sagas<D> {
         self.send(&seen.id, Command::Skip, Some(seen)).await
     }
 
-    /// Abandons the current step of a running saga, and compensates all steps that may have effects. Does not abandon a compensation: see
-    /// [`skip`](Self::skip).
+    /// Abandons the current step of a running saga, and compensates all steps that may have effects. Does not
+    /// abandon a compensation: see [`skip`](Self::skip).
     ///
     /// # Errors
     ///
@@ -226,7 +229,8 @@ pub(super) async fn send_command(
     if !record.is_over() {
         let mut revision = record.revision;
         if command != Command::Run {
-            // The failed command is retried before the new one. Raising the revision makes the saga ignore the failed command.
+            // The failed command is retried before the new one. Raising the revision makes the saga ignore
+            // the failed command.
             revision = record.next_operator_revision();
             let values = [
                 Value::Integer(revision),
@@ -247,7 +251,8 @@ impl Instance {
         self.step == record.step && to_micros(self.since) == record.since
     }
 
-    /// Reads a saga's row, followed by two columns for its failed command: the error and the time of the next attempt.
+    /// Reads a saga's row, followed by two columns for its failed command: the error and the time of the next
+    /// attempt.
     fn read(row: &Row) -> Result<Self, BoxError> {
         let record = tables::read(row)?;
         let needs_operator = row.integer(9) == NEVER;

@@ -9,9 +9,10 @@ use super::record::{Manifest, Record, Status};
 use super::step::{Action, Step};
 use crate::dead_letters::NEVER;
 
-/// After this time the timer resends a command, because a broker may have lost it, or an operator may have discarded it. The timeout is
-/// long, because the backlog of a slow consumer may also delay a command. But a resent command may repeat a call, so the timeout stays
-/// below the default [lifetime of its key](Step::key_lifetime).
+/// After this time the timer resends a command, because a broker may have lost it, or an operator may have
+/// discarded it. The timeout is long, because the backlog of a slow consumer may also delay a command. But a
+/// resent command may repeat a call, so the timeout stays below the default [lifetime of its
+/// key](Step::key_lifetime).
 pub(super) const RESEND_TIMEOUT: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// The steps of a saga in this version of the service. A stored saga may have begun with another version.
@@ -38,7 +39,8 @@ impl<C, S> Plan<C, S> {
         record
     }
 
-    /// Records this version's steps and compensations in a saga, so that an earlier version does not skip them.
+    /// Records this version's steps and compensations in a saga, so that an earlier version does not skip
+    /// them.
     pub(super) fn update_manifest(&self, record: &mut Record) {
         let Some(manifest) = &mut record.manifest else {
             return;
@@ -63,9 +65,9 @@ impl<C, S> Plan<C, S> {
         }
     }
 
-    /// Whether the next action is a call whose key the external service may have forgotten since an earlier attempt. No attempt is
-    /// recorded before it is made, so this assumes one at the earliest possible time. This includes a call that has returned
-    /// `Waiting`, which may send its request again each time.
+    /// Whether the next action is a call whose key the external service may have forgotten since an earlier
+    /// attempt. No attempt is recorded before it is made, so this assumes one at the earliest possible time.
+    /// This includes a call that has returned `Waiting`, which may send its request again each time.
     pub(super) fn is_key_expired(&self, record: &Record, now: i64) -> bool {
         let is_old = |step: &Step<C, S>| now >= after(record.since, step.key_lifetime);
         matches!(self.action(record), Ok(Some(Action::Call(_))))
@@ -100,8 +102,8 @@ impl<C, S> Plan<C, S> {
         limit.map_or(NEVER, |limit| after(record.since, limit))
     }
 
-    /// When the timer wakes a saga: at the deadline of its step, or earlier to resend a command that may be lost. A saga that
-    /// waits for a message has no command.
+    /// When the timer wakes a saga: at the deadline of its step, or earlier to resend a command that may be
+    /// lost. A saga that waits for a message has no command.
     pub(super) fn due(&self, record: &Record, is_waiting: bool, now: i64) -> i64 {
         let deadline = self.deadline(record);
         match is_waiting {
@@ -141,8 +143,9 @@ impl<C, S> Plan<C, S> {
             record.since = now;
             return;
         };
-        // A step that runs in a transaction was rolled back; if it has waited before, it is already in `effects`. A call may have had its
-        // effect at an earlier attempt whose reply was lost, even if the last attempt was refused.
+        // A step that runs in a transaction was rolled back; if it has waited before, it is already in
+        // `effects`. A call may have had its effect at an earlier attempt whose reply was lost, even if the
+        // last attempt was refused.
         if step.is_call() {
             record.add_effect();
         }

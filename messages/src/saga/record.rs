@@ -12,12 +12,13 @@ use super::step::CallKeys;
 use crate::dead_letters::to_micros;
 use crate::inbox::hash;
 
-/// A command raises the revision to a higher multiple of this number, and a service's message raises it by one. So a revision shows
-/// whether only messages have changed the saga since an operator's command was sent.
+/// A command raises the revision to a higher multiple of this number, and a service's message raises it by
+/// one. So a revision shows whether only messages have changed the saga since an operator's command was sent.
 const COMMAND_STRIDE: i64 = 1 << 24;
 
-/// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a colon. Versions of this crate
-/// that do not recognize the prefix still work: only the current step has such an entry, so they compensate that step and remove the entry.
+/// Prefix of an entry in [`Record::effects`] whose step has effects only if it is a call. No step name has a
+/// colon. Versions of this crate that do not recognize the prefix still work: only the current step has such
+/// an entry, so they compensate that step and remove the entry.
 const IF_CALL: &str = "if call:";
 
 /// The status of a saga.
@@ -31,7 +32,8 @@ pub enum Status {
     Finished,
     /// A step has failed or was abandoned, and the compensation is complete.
     Compensated,
-    /// A step or a compensation has failed too often. The saga continues after [`Sagas::retry`](super::Sagas::retry).
+    /// A step or a compensation has failed too often. The saga continues after
+    /// [`Sagas::retry`](super::Sagas::retry).
     NeedsOperator,
 }
 
@@ -75,7 +77,8 @@ pub(super) struct Record {
     pub(super) reason: Option<String>,
     /// The service's state, as JSON.
     pub(super) state: Bytes,
-    /// None if the row has none. It then never gets one, because a call may already have used a key without a nonce.
+    /// None if the row has none. It then never gets one, because a call may already have used a key without a
+    /// nonce.
     pub(super) manifest: Option<Manifest>,
 }
 
@@ -83,9 +86,11 @@ pub(super) struct Record {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Manifest {
-    /// Makes the saga's idempotency keys unique among all databases, and among the sagas that have had its id.
+    /// Makes the saga's idempotency keys unique among all databases, and among the sagas that have had its
+    /// id.
     pub(super) nonce: String,
-    /// The current step and those after it, in the version that has last stored the saga. Empty unless the saga is running.
+    /// The current step and those after it, in the version that has last stored the saga. Empty unless the
+    /// saga is running.
     pub(super) ahead: Vec<String>,
     /// The steps that have a compensation in any version that has stored the saga.
     pub(super) compensations: BTreeSet<String>,
@@ -98,8 +103,8 @@ impl Record {
 
     /// Whether a command for this revision is still valid.
     pub(super) fn accepts(&self, command: Command, revision: i64) -> bool {
-        // After a service's message the saga sends a new `Run`, but does not resend an operator's command, so the operator's command must
-        // stay valid.
+        // After a service's message the saga sends a new `Run`, but does not resend an operator's command, so
+        // the operator's command must stay valid.
         let survives_messages = command != Command::Run && revision == self.command_revision();
         !self.is_over() && (revision == self.revision || survives_messages)
     }
@@ -110,13 +115,15 @@ impl Record {
             == (other.status, &other.step, other.since, &other.state)
     }
 
-    /// The revision for the worker's next change, which makes all earlier commands outdated: an even number of strides.
+    /// The revision for the worker's next change, which makes all earlier commands outdated: an even number
+    /// of strides.
     pub(super) fn next_command_revision(&self) -> i64 {
         ((self.revision / COMMAND_STRIDE + 2) & !1) * COMMAND_STRIDE
     }
 
-    /// The revision for an operator's command, which also makes all earlier commands outdated: an odd number of strides. A failover may
-    /// lose the new revision although the broker already has the command. The parity keeps that command from matching a later step.
+    /// The revision for an operator's command, which also makes all earlier commands outdated: an odd number
+    /// of strides. A failover may lose the new revision although the broker already has the command. The
+    /// parity keeps that command from matching a later step.
     pub(super) fn next_operator_revision(&self) -> i64 {
         ((self.revision / COMMAND_STRIDE + 1) | 1) * COMMAND_STRIDE
     }

@@ -1,8 +1,8 @@
 //! Converts the service's state to the JSON in a saga's row, and back.
 //!
-//! Both directions are checked by a round trip. A state that is stored but cannot be read would block the saga's steps and its
-//! compensations alike. And serde ignores unknown fields, so a process would delete the fields that a later version of the service has
-//! added.
+//! Both directions are checked by a round trip. A state that is stored but cannot be read would block the
+//! saga's steps and its compensations alike. And serde ignores unknown fields, so a process would delete the
+//! fields that a later version of the service has added.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,8 @@ pub(super) fn encode<S: Serialize + DeserializeOwned>(state: &S) -> Result<Bytes
 pub(super) fn decode<S: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<S, BoxError> {
     let state: S = serde_json::from_slice(stored)
         .map_err(|error| format!("this version of the service cannot read the saga's state: {error}"))?;
-    // Deserializers cannot report the ignored fields of flattened structs and tagged enums, so this compares the JSON.
+    // Deserializers cannot report the ignored fields of flattened structs and tagged enums, so this compares
+    // the JSON.
     let kept = serde_json::to_vec(&state)?;
     if kept != stored
         && let (Some(stored), Some(kept)) = (Fields::parse(stored), Fields::parse(&kept))
@@ -52,7 +53,8 @@ pub(super) fn decode<S: Serialize + DeserializeOwned>(stored: &[u8]) -> Result<S
     Ok(state)
 }
 
-/// The names of the fields in a JSON value, as a tree. The elements of an array are merged, because a set may change their order.
+/// The names of the fields in a JSON value, as a tree. The elements of an array are merged, because a set may
+/// change their order.
 #[derive(Default)]
 struct Fields {
     children: BTreeMap<String, Self>,

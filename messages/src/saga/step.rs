@@ -6,7 +6,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_sql::BoxError;
 
-/// The default of [`Step::key_lifetime`]: a day, which is common among external services, less a margin for clocks and slow requests.
+/// The default of [`Step::key_lifetime`]: a day, which is common among external services, less a margin for
+/// clocks and slow requests.
 const KEY_LIFETIME: Duration = Duration::from_secs(23 * 60 * 60);
 
 /// The result of a step or a compensation.
@@ -16,9 +17,10 @@ pub enum Progress {
     Done,
     /// The step is called again after each message to the saga, and at its [deadline](Step::within).
     Waiting,
-    /// The step has failed permanently. The changes of this attempt to the database and to the state are rolled back, and the earlier
-    /// steps are compensated. If the step has waited, or calls an external service, it is compensated as well, because an earlier attempt
-    /// may have had effects. A compensation cannot fail permanently.
+    /// The step has failed permanently. The changes of this attempt to the database and to the state are
+    /// rolled back, and the earlier steps are compensated. If the step has waited, or calls an external
+    /// service, it is compensated as well, because an earlier attempt may have had effects. A compensation
+    /// cannot fail permanently.
     Failed {
         /// The reason, such as "sold out".
         reason: String,
@@ -34,20 +36,21 @@ impl Progress {
     }
 }
 
-/// The idempotency keys for a call to an external service, so that a retried call has no further effect. No other saga has the same
-/// keys, even if it has the same name and id in another database, or at another time.
+/// The idempotency keys for a call to an external service, so that a retried call has no further effect. No
+/// other saga has the same keys, even if it has the same name and id in another database, or at another time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallKeys {
-    /// The key of this call, equal in all attempts. A compensation's key differs from its step's. At most 128 printable ASCII
-    /// characters.
+    /// The key of this call, equal in all attempts. A compensation's key differs from its step's. At most 128
+    /// printable ASCII characters.
     pub call: String,
-    /// The key with which the step made its call. The compensation uses it to find what to undo, which may be nothing. Since a request of
-    /// the step may still be in transit, the called service has to refuse this key from then on.
+    /// The key with which the step made its call. The compensation uses it to find what to undo, which may be
+    /// nothing. Since a request of the step may still be in transit, the called service has to refuse this
+    /// key from then on.
     pub step: String,
 }
 
-/// The function of a step: an `async` function or closure that takes the connection or the [`CallKeys`], and the state of the
-/// saga.
+/// The function of a step: an `async` function or closure that takes the connection or the [`CallKeys`], and
+/// the state of the saga.
 ///
 /// Unlike `AsyncFn`, this trait can require that the future, which borrows both arguments, is `Send`.
 #[diagnostic::on_unimplemented(
@@ -106,7 +109,8 @@ impl<C: 'static, S: 'static> Action<C, S> {
 
 /// A step of a saga. Stored sagas refer to it by its name, which has no `/` and no `:`.
 ///
-/// Its functions may be dropped at any `await`, and called again. After an error the step is retried, like a message whose handler fails.
+/// Its functions may be dropped at any `await`, and called again. After an error the step is retried, like a
+/// message whose handler fails.
 pub struct Step<C, S> {
     pub(super) name: String,
     pub(super) run: Action<C, S>,
@@ -131,8 +135,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
         Self::of(name, Action::transaction(run))
     }
 
-    /// A step that calls an external service, without an SQL transaction. It may be called again after it has succeeded, with the same
-    /// keys.
+    /// A step that calls an external service, without an SQL transaction. It may be called again after it has
+    /// succeeded, with the same keys.
     ///
     /// Raise [`handler_timeout`](crate::ConsumerOptions::handler_timeout) if it takes longer than a minute.
     pub fn call<F>(name: &str, run: F) -> Self
@@ -152,8 +156,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
         }
     }
 
-    /// Sets the compensation, which undoes the step in an SQL transaction if a later step fails. If the step calls an external service,
-    /// there may be nothing to undo.
+    /// Sets the compensation, which undoes the step in an SQL transaction if a later step fails. If the step
+    /// calls an external service, there may be nothing to undo.
     #[must_use]
     pub fn compensate<F>(self, run: F) -> Self
     where
@@ -177,8 +181,8 @@ impl<C: 'static, S: 'static> Step<C, S> {
         }
     }
 
-    /// Sets the step's timeout: the saga abandons the step if it still waits or fails after this time. If it has waited, or calls an
-    /// external service, it may have had effects, so its own compensation runs first.
+    /// Sets the step's timeout: the saga abandons the step if it still waits or fails after this time. If it
+    /// has waited, or calls an external service, it may have had effects, so its own compensation runs first.
     #[must_use]
     pub fn within(self, limit: Duration) -> Self {
         Self {
@@ -187,10 +191,12 @@ impl<C: 'static, S: 'static> Step<C, S> {
         }
     }
 
-    /// Sets for how long the external service remembers an idempotency key, instead of 23 hours. The time counts from when the saga reaches
-    /// the step, or its compensation. A later attempt could repeat the effect of an earlier one, so the saga waits for an operator instead:
-    /// see [`Sagas::repeat_call`](super::Sagas::repeat_call). This also holds for a call that has returned [`Progress::Waiting`]. Use
-    /// `Duration::MAX` for a call that is safe to repeat at any time, such as one that only polls.
+    /// Sets for how long the external service remembers an idempotency key, instead of 23 hours. The time
+    /// counts from when the saga reaches the step, or its compensation. A later attempt could repeat the
+    /// effect of an earlier one, so the saga waits for an operator instead: see
+    /// [`Sagas::repeat_call`](super::Sagas::repeat_call). This also holds for a call that has returned
+    /// [`Progress::Waiting`]. Use `Duration::MAX` for a call that is safe to repeat at any time, such as one
+    /// that only polls.
     #[must_use]
     pub fn key_lifetime(self, key_lifetime: Duration) -> Self {
         Self { key_lifetime, ..self }

@@ -10,8 +10,8 @@ use unanimo_sql::{BoxError, Connection, Dialect, Row, Sql, Statement, Value};
 use super::plan::after;
 use super::record::{Manifest, Record, Status};
 
-/// The table of sagas, as SQL for a migration. Sagas also need [`consumer_tables`](crate::consumer_tables) and those of the
-/// [outbox](crate::Outbox::migration).
+/// The table of sagas, as SQL for a migration. Sagas also need [`consumer_tables`](crate::consumer_tables)
+/// and those of the [outbox](crate::Outbox::migration).
 pub fn saga_tables(dialect: Dialect) -> String {
     SAGAS.script(dialect)
 }
@@ -28,16 +28,16 @@ pub async fn create_saga_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
 const INSERT_POSTGRES: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
      values ($1, $2, 'running', $3, $4, 0, $5, $6, $7) on conflict (saga, id) do nothing";
 
-/// A durability barrier for a duplicate insert. The row lock is written to the WAL, so the commit waits until the synchronous standbys have
-/// the saga, whose own commit may have been interrupted.
+/// A durability barrier for a duplicate insert. The row lock is written to the WAL, so the commit waits until
+/// the synchronous standbys have the saga, whose own commit may have been interrupted.
 const CONFIRM_POSTGRES: &str = "select from unanimo_sagas where saga = $1 and id = $2 for key share";
 
 /// MariaDB reports two changed rows if the saga existed.
 const INSERT_MARIADB: &str = "insert into unanimo_sagas (saga, id, status, step, since, revision, effects, state, due) \
      values (?, ?, 'running', ?, ?, 0, ?, ?, ?) on duplicate key update begun = begun + 1";
 
-/// A query that locks a saga, with the columns that [`read`] expects. PostgreSQL's lock does not conflict with [`CONFIRM_POSTGRES`], so a
-/// duplicate `begin` neither blocks a step nor deadlocks with it.
+/// A query that locks a saga, with the columns that [`read`] expects. PostgreSQL's lock does not conflict
+/// with [`CONFIRM_POSTGRES`], so a duplicate `begin` neither blocks a step nor deadlocks with it.
 macro_rules! lock {
     ($condition:literal, $wait:literal) => {
         Statement::new(concat!(
@@ -67,15 +67,15 @@ pub(super) static SET_SINCE: Statement =
 pub(super) static SET_REVISION: Statement =
     Statement::new("update unanimo_sagas set revision = $1 where saga = $2 and id = $3");
 
-/// Sagas that have not ended, and are due. `is true` keeps PostgreSQL from using the index of statuses, with which it would read all
-/// running sagas of this name if the name is missing from the planner's statistics.
+/// Sagas that have not ended, and are due. `is true` keeps PostgreSQL from using the index of statuses, with
+/// which it would read all running sagas of this name if the name is missing from the planner's statistics.
 pub(super) static DUE: Statement = Statement::new(
     "select id from unanimo_sagas where saga = $1 and due <= $2 and (status in ('running', 'compensating')) is true \
      order by due limit $3",
 );
 
-/// Locks a saga that is due. Returns no row if another process has woken the saga, or has locked it for a step. That process checks the
-/// deadline when the step ends.
+/// Locks a saga that is due. Returns no row if another process has woken the saga, or has locked it for a
+/// step. That process checks the deadline when the step ends.
 pub(super) static LOCK_DUE: Statement = lock!(
     "saga = $1 and id = $2 and due <= $3 and status in ('running', 'compensating')",
     " skip locked"
@@ -85,8 +85,9 @@ pub(super) static LOCK_DUE: Statement = lock!(
 pub(super) static SET_DUE: Statement =
     Statement::new("update unanimo_sagas set due = $1 where saga = $2 and id = $3");
 
-/// Deletes by `ctid`, because a delete by key would scan all sagas of this name if the name is missing from the planner's statistics. The
-/// condition is repeated because a `ctid` is not unique in a partitioned table, and `is true` keeps the planner from using an index for it.
+/// Deletes by `ctid`, because a delete by key would scan all sagas of this name if the name is missing from
+/// the planner's statistics. The condition is repeated because a `ctid` is not unique in a partitioned table,
+/// and `is true` keeps the planner from using an index for it.
 const FORGET_POSTGRES: &str = "delete from unanimo_sagas where ctid = any(array(\
      select ctid from unanimo_sagas where saga = $1 and due <= $2 and status in ('finished', 'compensated') \
      order by due limit 1000 for update skip locked)) \
@@ -98,7 +99,8 @@ const FORGET_MARIADB: &str = "/*M! set statement sql_safe_updates = 0 for */ del
      where saga = ? and due <= ? and status in ('finished', 'compensated') order by due limit 1000 for update skip locked) ended \
      straight_join unanimo_sagas s force index (primary) on s.saga = ended.saga and s.id = ended.id";
 
-/// The condition compares `due - since` with the limit, because `since + limit` would overflow for a large limit.
+/// The condition compares `due - since` with the limit, because `since + limit` would overflow for a large
+/// limit.
 const APPLY_LIMIT_POSTGRES: &str = "update unanimo_sagas set due = since + $1 where saga = $2 and id = any(array(\
      select id from unanimo_sagas where saga = $2 and status = 'running' and step = $3 and due - since > $4 \
      limit 1000 for no key update skip locked))";
@@ -108,8 +110,8 @@ const APPLY_LIMIT_MARIADB: &str = "/*M! set statement sql_safe_updates = 0 for *
      where saga = ? and status = 'running' and cast(step as binary) = ? and due - since > ? limit 1000 for update skip locked) late \
      straight_join unanimo_sagas s force index (primary) on s.saga = late.saga and s.id = late.id set s.due = late.deadline";
 
-/// A query of sagas `s` and the blocked ordering keys `k` of their commands, with the columns that [`read`] expects, the error and the time
-/// of the next attempt.
+/// A query of sagas `s` and the blocked ordering keys `k` of their commands, with the columns that [`read`]
+/// expects, the error and the time of the next attempt.
 macro_rules! select {
     ($rest:literal) => {
         Statement::new(concat!(
@@ -136,14 +138,16 @@ pub(super) static LIST_STOPPED: Statement = select!(
      where k.consumer = $1 and k.lane like 'saga %' and k.due = 9223372036854775807 and s.id > $2 order by s.id limit $3"
 );
 
-/// The next saga name, in alphabetical order. The query is a single look-up in the primary key, regardless of the number of sagas.
+/// The next saga name, in alphabetical order. The query is a single look-up in the primary key, regardless of
+/// the number of sagas.
 pub(super) static NEXT_NAME: Statement =
     Statement::new("select saga from unanimo_sagas where saga > $1 order by saga limit 1");
 
 /// The JSON in the column `effects`.
 ///
-/// The manifest is here, and not in a column of its own, so that a process that knows no manifests fails to read the row. It would
-/// otherwise call with keys that lack the nonce, and another process would repeat that call with other keys.
+/// The manifest is here, and not in a column of its own, so that a process that knows no manifests fails to
+/// read the row. It would otherwise call with keys that lack the nonce, and another process would repeat that
+/// call with other keys.
 #[derive(Deserialize, Serialize)]
 #[serde(untagged)]
 enum EffectsColumn {
@@ -202,8 +206,8 @@ pub(super) async fn forget(sql: &mut impl Sql, saga: &str, now: i64) -> Result<(
     Ok(())
 }
 
-/// For up to 1000 sagas at `step` that are due after the step's deadline, moves the due time to that deadline. Returns whether there may be
-/// more.
+/// For up to 1000 sagas at `step` that are due after the step's deadline, moves the due time to that
+/// deadline. Returns whether there may be more.
 pub(super) async fn apply_limit(
     sql: &mut impl Sql,
     saga: &str,

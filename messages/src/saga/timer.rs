@@ -1,4 +1,5 @@
-//! Sends a saga a command at a step's deadline, or if its last command was lost. Deletes ended sagas after their retention.
+//! Sends a saga a command at a step's deadline, or if its last command was lost. Deletes ended sagas after
+//! their retention.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +21,8 @@ use crate::outage::Outage;
 
 /// Interval at which a process looks for sagas that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which a process applies its step timeouts to stored sagas. Processes of an earlier version may still store sagas after this
-/// process has started.
+/// Interval at which a process applies its step timeouts to stored sagas. Processes of an earlier version may
+/// still store sagas after this process has started.
 const APPLY_LIMITS_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum sagas in one query.
 const BATCH: i64 = 1000;
@@ -58,7 +59,8 @@ impl<D: Database, S> SagaTimer<D, S> {
         }
     }
 
-    /// Applies this version's deadlines to the sagas that another version has stored with a later deadline, or with none.
+    /// Applies this version's deadlines to the sagas that another version has stored with a later deadline,
+    /// or with none.
     async fn apply_limits(&self) -> Result<(), BoxError> {
         for step in &self.saga.plan.0 {
             if let Some(limit) = step.limit {
@@ -118,7 +120,8 @@ impl<D: Database, S> SagaTimer<D, S> {
         .await
     }
 
-    /// Deletes up to 1000 ended sagas with one statement, because a statement for each could fall behind the load.
+    /// Deletes up to 1000 ended sagas with one statement, because a statement for each could fall behind the
+    /// load.
     async fn forget(&self) -> Result<(), BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.start().await?;

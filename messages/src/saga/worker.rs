@@ -1,8 +1,8 @@
 //! Handles the messages of a saga's topic: its own commands, and messages of services.
 //!
-//! One SQL transaction contains the mark of a message, the effects of a step, the saga's row and its next command. So after a crash
-//! either all of them are committed, or the message is redelivered. A saga always has one command in flight, except while it waits
-//! for a message.
+//! One SQL transaction contains the mark of a message, the effects of a step, the saga's row and its next
+//! command. So after a crash either all of them are committed, or the message is redelivered. A saga always
+//! has one command in flight, except while it waits for a message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::dead_letters::{command_ordering_key, excerpt, is_retry_requested};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 
-/// Timeout for checking whether a failed step has committed. The check waits for the step's session, which may still be running a
-/// statement.
+/// Timeout for checking whether a failed step has committed. The check waits for the step's session, which
+/// may still be running a statement.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The result of an attempt at a step, with the saga's new state.
@@ -49,7 +49,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         };
         let plan = &self.saga.plan;
         let command = Command::read(message);
-        // The steps ahead do not matter to a saga that is cancelled. Any other message waits for a process that has them.
+        // The steps ahead do not matter to a saga that is cancelled. Any other message waits for a process
+        // that has them.
         if !matches!(command, Some((Command::Compensate, _)))
             && let Err(error) = plan.check_steps(&record)
         {
@@ -80,8 +81,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         self.save(loan, record, false).await
     }
 
-    /// Begins an SQL transaction that marks the message and locks its saga. None if the message has been handled, or is an
-    /// outdated command.
+    /// Begins an SQL transaction that marks the message and locks its saga. None if the message has been
+    /// handled, or is an outdated command.
     async fn open(&self, message: &Message) -> Result<Option<(Loan<D::Connection>, Record)>, BoxError> {
         let (saga, id) = (&self.saga.name, &message.key);
         let mut loan = self.lender.begin(Isolation::Default).await?;
@@ -94,8 +95,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
                 {
                     return Ok(Some((loan, record)));
                 }
-                // The command is ahead of the saga, so the database has lost commits. The broker will not redeliver the command for the
-                // stored revision, so the worker sends a new one.
+                // The command is ahead of the saga, so the database has lost commits. The broker will not
+                // redeliver the command for the stored revision, so the worker sends a new one.
                 Some(record)
                     if !record.is_over()
                         && command.is_some_and(|(_, revision)| revision > record.revision) =>
@@ -122,8 +123,9 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         } else if let Some((Command::Run, revision)) = command
             && is_retry_requested(loan.connection(), saga, &command_ordering_key(id)).await?
         {
-            // The command is already marked, possibly because the step committed the transaction itself, so a requested retry needs a new
-            // copy of the command. An automatic retry or a redelivery sends no copy, because it must not repeat the step.
+            // The command is already marked, possibly because the step committed the transaction itself, so a
+            // requested retry needs a new copy of the command. An automatic retry or a redelivery sends no
+            // copy, because it must not repeat the step.
             Command::Run.send(loan.connection(), saga, id, revision).await?;
         }
         loan.commit().await?;
@@ -173,8 +175,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         }
     }
 
-    /// Stops a locked saga until an operator intervenes, because its call could take effect twice. After the deadline, abandons the step
-    /// instead.
+    /// Stops a locked saga until an operator intervenes, because its call could take effect twice. After the
+    /// deadline, abandons the step instead.
     async fn stop_late_call(&self, loan: Loan<D::Connection>, record: Record) -> Result<(), BoxError> {
         if now() >= self.saga.plan.deadline(&record) {
             let reason = format!("step {} timed out", record.step);
@@ -190,7 +192,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         .into())
     }
 
-    /// Locks the saga if its step has committed the transaction itself: the command is marked, but the saga has not changed.
+    /// Locks the saga if its step has committed the transaction itself: the command is marked, but the saga
+    /// has not changed.
     async fn lock_if_committed(
         &self,
         message: &Message,
@@ -205,8 +208,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         Ok(is_unchanged.then_some(loan))
     }
 
-    /// Stops a locked saga until an operator intervenes, because a retry would repeat the effects that its step has committed. After the
-    /// deadline, abandons the step instead.
+    /// Stops a locked saga until an operator intervenes, because a retry would repeat the effects that its
+    /// step has committed. After the deadline, abandons the step instead.
     async fn stop_committed(
         &self,
         loan: Loan<D::Connection>,
@@ -236,7 +239,8 @@ impl<D: Database, S: Serialize + DeserializeOwned + Send + 'static> Worker<D, S>
         .into())
     }
 
-    /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga abandons the step.
+    /// Applies the result of an attempt to a locked saga, and commits. If `attempt` is an error, the saga
+    /// abandons the step.
     async fn conclude(
         &self,
         loan: Loan<D::Connection>,

@@ -37,8 +37,8 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
     for n in 0..10 {
         publish(publisher, &message(topic, "a", n)).await;
     }
-    // Subscribes after the messages were published, because some brokers deliver no further message of a key until the earlier ones
-    // are acknowledged.
+    // Subscribes after the messages were published, because some brokers deliver no further message of a key
+    // until the earlier ones are acknowledged.
     let (mut progress, mut first) = (vec![Instant::now()], subscribe());
     let mut receipts = Vec::new();
     for n in 0..10 {
@@ -69,8 +69,8 @@ pub(crate) fn has_stalled(progress: &[Instant]) -> bool {
     times.windows(2).any(|step| step[1] - step[0] >= MIN_TIMEOUT)
 }
 
-/// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause redeliveries even of acknowledged
-/// messages.
+/// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause
+/// redeliveries even of acknowledged messages.
 #[allow(dead_code, reason = "several crates share this module")]
 pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> Delivery<S::Receipt> {
     let receiving = async {
@@ -88,8 +88,8 @@ pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> 
     timeout(TIMEOUT, receiving).await.unwrap()
 }
 
-/// Receives and acknowledges these messages, whose first deliveries must be in order. After a failed acknowledgement, prefetched messages
-/// precede the redelivery.
+/// Receives and acknowledges these messages, whose first deliveries must be in order. After a failed
+/// acknowledgement, prefetched messages precede the redelivery.
 pub(crate) async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl Subscriber) {
     let (mut next, end) = (numbers.start, numbers.end);
     let mut unsettled: HashSet<usize> = numbers.collect();

@@ -1,4 +1,5 @@
-//! A proxy in front of a server. Tests cut its connections instead of killing the server, which may keep its data in memory.
+//! A proxy in front of a server. Tests cut its connections instead of killing the server, which may keep its
+//! data in memory.
 
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

@@ -11,14 +11,16 @@ use crate::guarantees::{has_stalled, receive_nth, settle_in_order};
 use crate::outcomes::publish;
 use crate::support::{message, next_delivery};
 
-/// How long one process reads while another waits. Less than the 30 s after which NATS may let the other one read.
+/// How long one process reads while another waits. Less than the 30 s after which NATS may let the other one
+/// read.
 const READ_ALONE: Duration = Duration::from_secs(15);
 
-/// Maximum attempts of the standby test. A stall may use up two, because the second one waits for a redelivery.
+/// Maximum attempts of the standby test. A stall may use up two, because the second one waits for a
+/// redelivery.
 const ATTEMPTS: usize = 5;
 
-/// The first process acknowledges all messages but the last `unacknowledged` ones, and remains the reader. A stall may end its lease, so
-/// the test then starts again with new processes.
+/// The first process acknowledges all messages but the last `unacknowledged` ones, and remains the reader. A
+/// stall may end its lease, so the test then starts again with new processes.
 pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
     topic: &str,
     publisher: &impl Publisher,

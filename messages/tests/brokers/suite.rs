@@ -1,7 +1,8 @@
 //! The tests that every adapter passes.
 //!
-//! An adapter implements [`Broker`] for its test server, and calls [`suite!`], which emits all tests, so that it cannot leave one out. The
-//! adapter's own tests cover what only its broker has: the format on the wire, unsafe settings, logins, and the texts of errors.
+//! An adapter implements [`Broker`] for its test server, and calls [`suite!`], which emits all tests, so that
+//! it cannot leave one out. The adapter's own tests cover what only its broker has: the format on the wire,
+//! unsafe settings, logins, and the texts of errors.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -52,20 +53,23 @@ pub(crate) trait Broker: Sized {
     /// How often the server fails. Lower it for a server that starts slowly.
     const FAILURES: usize = 3;
 
-    /// Creates the topic, usually on a server that tests share. Its name consists of lower-case letters and hyphens.
+    /// Creates the topic, usually on a server that tests share. Its name consists of lower-case letters and
+    /// hyphens.
     async fn create(topic: &'static str) -> Self;
 
-    /// Creates the topic, and returns a function that kills and restarts its server, on a thread that may block. If the server stores
-    /// nothing on disk, the function cuts all connections instead.
+    /// Creates the topic, and returns a function that kills and restarts its server, on a thread that may
+    /// block. If the server stores nothing on disk, the function cuts all connections instead.
     async fn create_failing(topic: &'static str) -> (Self, impl FnMut() + Send + 'static);
 
     fn publisher(&self) -> impl Publisher;
 
-    /// Another process of the same service. It starts at the first message, and a dead one is replaced as early as the broker allows.
+    /// Another process of the same service. It starts at the first message, and a dead one is replaced as
+    /// early as the broker allows.
     fn subscriber(&self) -> impl Subscriber<Receipt: Debug>;
 
-    /// Stores a message without the adapter. Names begin with `ce-` where the broker's binding has its own prefix, and `content-type`
-    /// goes where the broker has a field for it. If the broker needs a key, it is `a`.
+    /// Stores a message without the adapter. Names begin with `ce-` where the broker's binding has its own
+    /// prefix, and `content-type` goes where the broker has a field for it. If the broker needs a key, it is
+    /// `a`.
     async fn send_foreign(&self, headers: &[(&str, &str)], body: &str);
 
     /// Creates a publisher for this URL, and returns the result of [`Publisher::check`].
@@ -243,7 +247,8 @@ pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_fa
     .await;
 }
 
-/// Retries until the broker confirms the message, or refuses it. Some brokers close the connection for a message that they refuse.
+/// Retries until the broker confirms the message, or refuses it. Some brokers close the connection for a
+/// message that they refuse.
 async fn verdict(publisher: &impl Publisher, message: &Message) -> Result<(), String> {
     let mut last = None;
     let publishing = async {
@@ -260,7 +265,8 @@ async fn verdict(publisher: &impl Publisher, message: &Message) -> Result<(), St
     verdict.unwrap_or_else(|_| panic!("no verdict: {last:?}"))
 }
 
-/// Receives and acknowledges `count` messages with distinct payloads or ids, and skips the redeliveries that a stall causes.
+/// Receives and acknowledges `count` messages with distinct payloads or ids, and skips the redeliveries that
+/// a stall causes.
 async fn first_deliveries(
     count: usize,
     subscriber: &mut impl Subscriber,

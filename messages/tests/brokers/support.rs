@@ -34,7 +34,8 @@ pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
     }
 }
 
-/// Whether a connection attempt or a request has timed out, for example during a stall of the machine. The next one may succeed.
+/// Whether a connection attempt or a request has timed out, for example during a stall of the machine. The
+/// next one may succeed.
 pub(crate) fn is_timeout(reason: &str) -> bool {
     let texts = [
         "answer within",

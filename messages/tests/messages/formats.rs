@@ -1,5 +1,6 @@
-//! Messages of other producers. The events with the source `/mycontext` have the values of the examples in section 3.2 of the CloudEvents
-//! JSON format (https://github.com/cloudevents/spec, Apache License 2.0), which gives each of them in both modes.
+//! Messages of other producers. The events with the source `/mycontext` have the values of the examples in
+//! section 3.2 of the CloudEvents JSON format (https://github.com/cloudevents/spec, Apache License 2.0),
+//! which gives each of them in both modes.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -1,4 +1,5 @@
-//! Tests on real PostgreSQL and MariaDB servers. MySQL takes the place of MariaDB if its `mysqld` comes first in `PATH`.
+//! Tests on real PostgreSQL and MariaDB servers. MySQL takes the place of MariaDB if its `mysqld` comes first
+//! in `PATH`.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 

@@ -63,7 +63,8 @@ pub(crate) async fn url(dialect: Dialect, database: &'static str) -> String {
     url.await.unwrap()
 }
 
-/// Connects. Retries if MariaDB has not replied within five seconds, for example during a stall of the machine.
+/// Connects. Retries if MariaDB has not replied within five seconds, for example during a stall of the
+/// machine.
 pub(crate) async fn connect_with_retry<T, E: Display, F>(connect: impl Fn() -> F) -> Result<T, E>
 where
     F: Future<Output = Result<T, E>>,

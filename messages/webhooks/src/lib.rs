@@ -1,9 +1,10 @@
 //! Webhooks as messages.
 //!
-//! [`webhooks`] returns a service and a subscriber. The [`WebhookService`] receives requests, checks their signatures according to the
-//! sender's [`Scheme`], and replies with success when the message is acknowledged: its effects are committed, or it is a dead letter. The
-//! [`WebhookSubscriber`] delivers the messages to a consumer, like the subscriber of a broker. If a request does not succeed, the sender
-//! retries it with the same id, by which the inbox detects a duplicate.
+//! [`webhooks`] returns a service and a subscriber. The [`WebhookService`] receives requests, checks their
+//! signatures according to the sender's [`Scheme`], and replies with success when the message is
+//! acknowledged: its effects are committed, or it is a dead letter. The [`WebhookSubscriber`] delivers the
+//! messages to a consumer, like the subscriber of a broker. If a request does not succeed, the sender retries
+//! it with the same id, by which the inbox detects a duplicate.
 //!
 //! ```no_run
 //! use unanimo_messages_webhooks::{WebhookOptions, webhooks};
@@ -18,10 +19,11 @@
 //! # }
 //! ```
 //!
-//! That is for a sender of Standard Webhooks. For Stripe and GitHub, use [`WebhookOptions::stripe`] and [`WebhookOptions::github`].
+//! That is for a sender of Standard Webhooks. For Stripe and GitHub, use [`WebhookOptions::stripe`] and
+//! [`WebhookOptions::github`].
 //!
-//! Left out: other kinds of signatures; the time of a message, which appears only in its payload; and the order of messages, which no
-//! sender guarantees.
+//! Left out: other kinds of signatures; the time of a message, which appears only in its payload; and the
+//! order of messages, which no sender guarantees.
 
 mod options;
 mod refusal;

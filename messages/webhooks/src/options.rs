@@ -13,17 +13,18 @@ pub struct WebhookOptions {
     pub source: String,
     /// How the sender signs. Default Standard Webhooks.
     pub scheme: Scheme,
-    /// The secrets with which the sender signs, as it has issued them, such as `whsec_…`. All of them are valid, so that a secret can be
-    /// rotated. The first one answers unsigned challenges.
+    /// The secrets with which the sender signs, as it has issued them, such as `whsec_…`. All of them are
+    /// valid, so that a secret can be rotated. The first one answers unsigned challenges.
     pub secrets: Vec<String>,
-    /// A file with further secrets, one per line. It is read for each request whose signature matches none of `secrets`, so that a change
-    /// to the file needs no restart. Default none.
+    /// A file with further secrets, one per line. It is read for each request whose signature matches none of
+    /// `secrets`, so that a change to the file needs no restart. Default none.
     pub secret_file: Option<PathBuf>,
     /// Maximum bytes of a message. Default 1 MiB.
     pub max_bytes: usize,
     /// Timeout of a request, after which the sender has to retry. Default 15 s.
     pub answer_within: Duration,
-    /// Maximum number of messages queued for the consumer. Further requests are refused, and the sender has to retry. Default 256.
+    /// Maximum number of messages queued for the consumer. Further requests are refused, and the sender has
+    /// to retry. Default 256.
     pub waiting: usize,
 }
 

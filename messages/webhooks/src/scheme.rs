@@ -1,7 +1,7 @@
 //! Where each sender puts its signatures, what they cover, and how it identifies a message.
 //!
-//! An endpoint accepts one scheme, and never lets the request choose. Otherwise the text that Stripe has signed would pass as the body of a
-//! request from GitHub, with any id and at any time.
+//! An endpoint accepts one scheme, and never lets the request choose. Otherwise the text that Stripe has
+//! signed would pass as the body of a request from GitHub, with any id and at any time.
 
 use std::time::{Duration, SystemTime};
 
@@ -13,7 +13,8 @@ use serde::Deserialize;
 use crate::refusal::Refusal;
 use crate::signature::{Keys, SIGNATURE_PREFIX, SigningKey};
 
-/// Maximum difference between a request's timestamp and this server's clock. An older request may be a replay.
+/// Maximum difference between a request's timestamp and this server's clock. An older request may be a
+/// replay.
 const TOLERANCE: Duration = Duration::from_secs(5 * 60);
 
 /// Maximum characters of an id, which becomes a key of the inbox.
@@ -23,7 +24,8 @@ const MAX_ID: usize = 255;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scheme {
-    /// Standard Webhooks, also with the header names of Svix. The signature covers the id, the time and the body.
+    /// Standard Webhooks, also with the header names of Svix. The signature covers the id, the time and the
+    /// body.
     Standard,
     /// `Stripe-Signature`, which covers the time and the body. The id is in the body.
     Stripe,

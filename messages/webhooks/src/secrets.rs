@@ -8,7 +8,8 @@ use unanimo_messages::border::trim_secret;
 use crate::scheme::Scheme;
 use crate::signature::Keys;
 
-/// A file of secrets. It is read for each request whose signature matches no secret in the options, so that a change needs no restart.
+/// A file of secrets. It is read for each request whose signature matches no secret in the options, so that a
+/// change needs no restart.
 pub(crate) struct SecretFile {
     path: PathBuf,
     scheme: Scheme,
@@ -25,8 +26,8 @@ impl SecretFile {
         }
     }
 
-    /// Reads the keys in the file. None after an error, which is logged only if it differs from the last one: otherwise any client could
-    /// flood the log by sending requests.
+    /// Reads the keys in the file. None after an error, which is logged only if it differs from the last one:
+    /// otherwise any client could flood the log by sending requests.
     pub(crate) async fn keys(&self) -> Option<Keys> {
         let keys = match tokio::fs::read_to_string(&self.path).await {
             Ok(text) => {

@@ -61,8 +61,8 @@ impl WebhookService {
         })
     }
 
-    /// Verifies a request, queues its message, and waits until the consumer has acknowledged it. An endpoint verification challenge is not
-    /// a message: its response is returned instead.
+    /// Verifies a request, queues its message, and waits until the consumer has acknowledged it. An endpoint
+    /// verification challenge is not a message: its response is returned instead.
     async fn handle<B>(self, request: Request<B>) -> Result<Option<HeaderValue>, Refusal>
     where
         B: Body,
@@ -75,7 +75,8 @@ impl WebhookService {
         let (started, within) = (Instant::now(), options.answer_within);
         let (parts, body) = request.into_parts();
         let challenge = options.scheme.challenge(&parts.headers);
-        // The response proves only that this endpoint has the secret, so the specification lets anyone ask for it.
+        // The response proves only that this endpoint has the secret, so the specification lets anyone ask
+        // for it.
         if let Some(challenge) = challenge
             && options.scheme.signatures(&parts.headers).is_none()
         {
@@ -147,7 +148,8 @@ impl ServiceState {
             source: self.options.source.clone(),
             topic: self.options.source.clone(),
             kind,
-            // A constant, because the timestamp of a signature differs in each attempt, and all deliveries are the same message.
+            // A constant, because the timestamp of a signature differs in each attempt, and all deliveries
+            // are the same message.
             time: SystemTime::UNIX_EPOCH,
             trace_parent: text("traceparent"),
             content_type: text(CONTENT_TYPE.as_str()),

@@ -40,7 +40,8 @@ pub enum SecretError {
 pub(crate) struct SigningKey(Hmac<Sha256>);
 
 impl SigningKey {
-    /// The response to an endpoint verification challenge. It uses a derived key, so that it cannot serve as a webhook's signature.
+    /// The response to an endpoint verification challenge. It uses a derived key, so that it cannot serve as
+    /// a webhook's signature.
     pub(crate) fn respond(self, challenge: &[u8]) -> Option<HeaderValue> {
         let derived = self.0.chain_update(b"wev-v1").finalize().into_bytes();
         let key = Hmac::<Sha256>::new_from_slice(&derived).ok()?;

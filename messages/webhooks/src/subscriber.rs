@@ -11,8 +11,8 @@ pub struct WebhookSubscriber {
     deliveries: mpsc::Receiver<PendingRequest>,
 }
 
-/// The receipt of a delivery. Acknowledging it makes the request succeed. If it is dropped, the request fails, and the sender has to
-/// retry.
+/// The receipt of a delivery. Acknowledging it makes the request succeed. If it is dropped, the request
+/// fails, and the sender has to retry.
 pub struct WebhookReceipt(oneshot::Sender<()>);
 
 impl WebhookSubscriber {
@@ -25,8 +25,8 @@ impl Subscriber for WebhookSubscriber {
     type Receipt = WebhookReceipt;
 
     async fn receive(&mut self) -> Result<Delivery<Self::Receipt>, SubscribeError> {
-        // Delivers the message even if its request has timed out. Otherwise, under a constant overload, messages would only time out in
-        // the queue, and none would be handled.
+        // Delivers the message even if its request has timed out. Otherwise, under a constant overload,
+        // messages would only time out in the queue, and none would be handled.
         match self.deliveries.recv().await {
             Some((message, answer)) => Ok(Delivery {
                 message: Ok(message),

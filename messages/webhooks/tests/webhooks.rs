@@ -321,7 +321,8 @@ async fn stripe_events_are_verified_and_identified_by_their_id() {
     assert_refused(address, good.as_bytes(), 400, "WebhookOptions::stripe").await;
 }
 
-/// The secret, the payload and the signature are the test values of GitHub's page "Validating webhook deliveries".
+/// The secret, the payload and the signature are the test values of GitHub's page "Validating webhook
+/// deliveries".
 #[tokio::test]
 async fn github_deliveries_are_verified_and_identified_by_their_headers() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,10 +1,11 @@
-//! Shared handles from which the components around the branches are built. Each component keeps the handles that it needs.
+//! Shared handles from which the components around the branches are built. Each component keeps the handles
+//! that it needs.
 
 use std::sync::Arc;
 
 use tokio_util::task::TaskTracker;
 use unanimo_core::Generation;
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 use super::in_doubt::BranchesInDoubt;
 use crate::ParticipantOptions;

@@ -23,7 +23,8 @@ pub(super) async fn describe(
     let (mut state, mut since) = known.unwrap_or((State::Unknown, Duration::ZERO));
     let mut last_error = String::new();
     if let Some(stuck) = stuck.find(transaction) {
-        // A branch that is set aside because its holds cannot be restored is reported by its phase: it may still be in doubt.
+        // A branch that is set aside because its holds cannot be restored is reported by its phase: it may
+        // still be in doubt.
         if stuck.set_aside && stuck.call != StuckCall::Restore {
             (state, since) = (State::SetAside, stuck.since);
         }

@@ -1,4 +1,5 @@
-//! Bookkeeping around the state machine of a branch: waiting callers with their timeouts, and the running call.
+//! Bookkeeping around the state machine of a branch: waiting callers with their timeouts, and the running
+//! call.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use crate::error::Refusal;
 use crate::journal::{Holds, PendingDecision};
 use crate::{Bytes, StopReason, StuckCall};
 
-/// A call of the resource manager. It returns the branch's next input, or none if the participant stops, a commit awaits its sync, or an
-/// operator has settled the branch.
+/// A call of the resource manager. It returns the branch's next input, or none if the participant stops, a
+/// commit awaits its sync, or an operator has settled the branch.
 pub(super) type ResourceCall = BoxFuture<'static, Option<BranchInput>>;
 
 /// A branch in memory, with the callers that wait for it.
@@ -26,7 +27,8 @@ pub(crate) struct Entry {
     pub(crate) branch: Branch,
     /// Generation and position of its Prepared record, if this process knows them.
     pub(crate) promised_at: Option<Witness>,
-    /// With a shared journal: the only cluster whose decision for this promise another process may be applying.
+    /// With a shared journal: the only cluster whose decision for this promise another process may be
+    /// applying.
     pub(crate) promised_to: Option<ClusterIdentity>,
     /// The sync of the shared journal that covers its commit, if this process has performed that sync.
     pub(crate) synced_at: Option<Witness>,
@@ -42,15 +44,16 @@ pub(crate) struct Entry {
     pub(crate) next_call: Option<ResourceCall>,
     /// The latest call of the resource manager that got its own task. The task may have ended.
     pub(crate) call: Option<CallTask>,
-    /// Timer that aborts the work of an interactive transaction at its deadline. Dropped as soon as the branch has no joined work.
+    /// Timer that aborts the work of an interactive transaction at its deadline. Dropped as soon as the
+    /// branch has no joined work.
     pub(crate) timer: Option<AbortOnDropHandle<()>>,
 }
 
 /// The answer of a branch that has applied a decision.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Acknowledgement {
-    /// The witness of a commit in a shared journal. The journal's current position cannot replace it, because a later generation may lack
-    /// the commit.
+    /// The witness of a commit in a shared journal. The journal's current position cannot replace it, because
+    /// a later generation may lack the commit.
     pub(crate) synced_at: Option<Witness>,
 }
 
@@ -252,7 +255,8 @@ pub(crate) struct Waiter<A> {
 pub(crate) trait ReplyHandle<A>: Send {
     /// Sends the answer. It runs under the lock of a shard, so it must neither block nor step a branch.
     fn reply(self: Box<Self>, answer: Result<A, Refusal>);
-    /// Reports that the commit is applied, once, if the caller has asked for that. Like `reply`, it runs under the lock of a shard.
+    /// Reports that the commit is applied, once, if the caller has asked for that. Like `reply`, it runs
+    /// under the lock of a shard.
     fn notify_applied(&mut self) {}
     /// Whether the caller has disconnected.
     fn is_abandoned(&self) -> bool;
@@ -275,7 +279,8 @@ impl<A> Waiter<A> {
     }
 }
 
-/// The sender of an input to a branch, with the handle for its answer. A caller's disconnect does not cancel the input.
+/// The sender of an input to a branch, with the handle for its answer. A caller's disconnect does not cancel
+/// the input.
 pub(crate) enum Requester {
     Vote(Waiter<PrepareVote>),
     Acknowledgement(Waiter<Acknowledgement>),

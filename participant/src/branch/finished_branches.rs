@@ -12,11 +12,13 @@ use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;
 use crate::{ParticipantOptions, StopReason};
 
-/// Linger after the backlog for the branch table is drained, so that the next batch can fill. Each batch wakes a blocking thread, and
-/// with a shared journal it also costs a statement that deletes the records of its promises.
+/// Linger after the backlog for the branch table is drained, so that the next batch can fill. Each batch
+/// wakes a blocking thread, and with a shared journal it also costs a statement that deletes the records of
+/// its promises.
 const FLUSH_DELAY: Duration = Duration::from_millis(20);
 
-/// The minimum [`unremembered`](ParticipantOptions::unremembered) for the linger. During a linger the backlog could reach a lower limit.
+/// The minimum [`unremembered`](ParticipantOptions::unremembered) for the linger. During a linger the backlog
+/// could reach a lower limit.
 const MIN_BACKLOG_LIMIT: usize = 8192;
 
 pub(crate) struct FinishedBranches {
@@ -69,8 +71,8 @@ impl FinishedBranches {
         }
     }
 
-    /// Forgets closed transactions, at most once per `forget_pause` (R7): makes the watermark durable, and then drops the finished
-    /// branches below it. Starts when the cluster has confirmed this start.
+    /// Forgets closed transactions, at most once per `forget_pause` (R7): makes the watermark durable, and
+    /// then drops the finished branches below it. Starts when the cluster has confirmed this start.
     pub(crate) async fn forget_closed(self: Arc<Self>) {
         let lifecycle = &self.lifecycle;
         let mut watermark = self.branches.watermark();
@@ -108,7 +110,8 @@ impl FinishedBranches {
             return Ok(());
         };
         closed?;
-        // Flushes first, because a closed branch that reached the branch table after the deletion would stay until the next round.
+        // Flushes first, because a closed branch that reached the branch table after the deletion would stay
+        // until the next round.
         self.flush_all().await?;
         self.journal.forget_closed().await
     }

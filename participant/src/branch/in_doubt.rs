@@ -51,7 +51,8 @@ impl BranchesInDoubt {
 
     fn add(&self, add: impl FnOnce(&mut InquirySchedule)) {
         let mut state = self.lock();
-        // While other branches are in doubt, `wait_until_due` needs no notification: it wakes at least every `inquiry_after`.
+        // While other branches are in doubt, `wait_until_due` needs no notification: it wakes at least every
+        // `inquiry_after`.
         let is_first = state.schedule.in_doubt().len() == 0;
         add(&mut state.schedule);
         drop(state);
@@ -65,7 +66,8 @@ impl BranchesInDoubt {
         self.lock().schedule.note_resolved(transaction);
     }
 
-    /// Notes a refused inquiry, and raises its backoff up to `longest`. True for the first of consecutive refusals.
+    /// Notes a refused inquiry, and raises its backoff up to `longest`. True for the first of consecutive
+    /// refusals.
     pub(crate) fn note_refused(&self, transaction: TransactionId, longest: Duration) -> bool {
         let now = self.started.elapsed();
         self.lock().schedule.note_refused(transaction, now, longest)

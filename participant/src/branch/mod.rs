@@ -1,5 +1,5 @@
-//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs. Recovery, lookups in a shared journal,
-//! group commit and operators' actions are separate components on top of it.
+//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs. Recovery,
+//! lookups in a shared journal, group commit and operators' actions are separate components on top of it.
 
 mod dependencies;
 mod describe;

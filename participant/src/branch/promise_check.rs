@@ -1,5 +1,5 @@
-//! Asks the database of a participant with a data folder before a branch [repeats its Yes](repeats_yes). With a shared journal the lookup
-//! of the message does that.
+//! Asks the database of a participant with a data folder before a branch [repeats its Yes](repeats_yes). With
+//! a shared journal the lookup of the message does that.
 
 use std::sync::Arc;
 

@@ -50,8 +50,9 @@ impl BranchRecovery {
         }
     }
 
-    /// Restores the holds of prepared branches and then the branches, before any traffic (R3). Returns the transactions that the resource
-    /// manager has prepared but for which the journal has no promise. None if the participant stops.
+    /// Restores the holds of prepared branches and then the branches, before any traffic (R3). Returns the
+    /// transactions that the resource manager has prepared but for which the journal has no promise. None if
+    /// the participant stops.
     pub(crate) async fn recover(
         &self,
         promises: Vec<RecoveredBranch>,
@@ -92,7 +93,8 @@ impl BranchRecovery {
         })
     }
 
-    /// [Binds](BindingGuard::bind) the database, and keeps advancing the binding in the background. None if the participant stops.
+    /// [Binds](BindingGuard::bind) the database, and keeps advancing the binding in the background. None if
+    /// the participant stops.
     pub(crate) async fn bind_database(&self, interval: Duration) -> Option<()> {
         if let Some(binding) = self.binding.clone() {
             binding.bind().await?;
@@ -114,8 +116,9 @@ impl BranchRecovery {
         });
     }
 
-    /// Aborts branches that the resource manager has prepared without a Prepared record. Call it only after the cluster has confirmed this
-    /// start (R11): until then the journal may be incomplete, and the vote may have been sent.
+    /// Aborts branches that the resource manager has prepared without a Prepared record. Call it only after
+    /// the cluster has confirmed this start (R11): until then the journal may be incomplete, and the vote may
+    /// have been sent.
     ///
     /// After the timeout, the aborts continue in the background.
     pub(crate) async fn abort_unpromised(&self, unpromised: &[TransactionId]) {
@@ -131,7 +134,8 @@ impl BranchRecovery {
                 }
             });
             if timeout_at(until, &mut aborting).await.is_err() {
-                // Creates a tombstone, so that new work under this id is refused while the `abort` call is still running.
+                // Creates a tombstone, so that new work under this id is refused while the `abort` call is
+                // still running.
                 self.branches
                     .step(transaction, BranchInput::Abort, Requester::Internal);
             }

@@ -20,7 +20,7 @@ use unanimo_core::participant::{Admission, CommitCall, MAX_AHEAD, ReadOnlyBranch
 use unanimo_core::table::Witness;
 use unanimo_core::{Branch, BranchInput, BranchPhase, Finish, Resolution, Timestamp, TransactionId};
 use unanimo_proto::BadContext;
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 use self::accounting::{BranchAccounting, CountedState};
 use self::admission::AdmissionControl;
@@ -37,10 +37,11 @@ use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
 
-/// The registry of the branches in memory. A shard's lock serializes the inputs of its branches, and the effects of each input run in order
-/// under that lock. No effect blocks: forced writes are only queued, calls of the resource manager start after the lock is released, and
-/// the results of both come back as new inputs. So a record is in the journal's queue before the next effect runs, and messages that depend
-/// on a durable record are effects of the input that reports it durable.
+/// The registry of the branches in memory. A shard's lock serializes the inputs of its branches, and the
+/// effects of each input run in order under that lock. No effect blocks: forced writes are only queued, calls
+/// of the resource manager start after the lock is released, and the results of both come back as new inputs.
+/// So a record is in the journal's queue before the next effect runs, and messages that depend on a durable
+/// record are effects of the input that reports it durable.
 pub(crate) struct Branches {
     shards: Shards,
     accounting: BranchAccounting,
@@ -94,8 +95,8 @@ impl Branches {
         }
     }
 
-    /// Gives one input to a branch, and executes the effects. With a shared journal, coordinators' messages pass through
-    /// [`SharedBranches`](super::SharedBranches) first.
+    /// Gives one input to a branch, and executes the effects. With a shared journal, coordinators' messages
+    /// pass through [`SharedBranches`](super::SharedBranches) first.
     pub(crate) fn step(
         self: &Arc<Self>,
         transaction: TransactionId,
@@ -105,8 +106,9 @@ impl Branches {
         self.step_unless(transaction, input, requester, |_, _, _| false);
     }
 
-    /// As [`step`](Self::step), but refuses the input if the participant has left the sending cluster. Checked under the shard's lock,
-    /// because the participant may have reported to the next cluster that it knows no decision.
+    /// As [`step`](Self::step), but refuses the input if the participant has left the sending cluster.
+    /// Checked under the shard's lock, because the participant may have reported to the next cluster that it
+    /// knows no decision.
     pub(crate) fn step_unless_replaced(
         self: &Arc<Self>,
         transaction: TransactionId,
@@ -120,8 +122,8 @@ impl Branches {
         }
     }
 
-    /// As [`step`](Self::step), but returns the input and its requester if `defer` is true. `defer` gets the same entry and time as the
-    /// step.
+    /// As [`step`](Self::step), but returns the input and its requester if `defer` is true. `defer` gets the
+    /// same entry and time as the step.
     pub(super) fn step_unless(
         self: &Arc<Self>,
         transaction: TransactionId,
@@ -165,7 +167,8 @@ impl Branches {
         deferred
     }
 
-    /// The entry in this slot of a shard. Fills a vacant slot from the branch table. Fails if the participant has stopped.
+    /// The entry in this slot of a shard. Fills a vacant slot from the branch table. Fails if the participant
+    /// has stopped.
     fn load<'a>(
         &self,
         slot: btree_map::Entry<'a, TransactionId, Box<Entry>>,
@@ -195,7 +198,8 @@ impl Branches {
         }
     }
 
-    /// Runs [`step`](Self::step) on an entry that was looked up. A new branch is refused if its id is closed or too far in the future.
+    /// Runs [`step`](Self::step) on an entry that was looked up. A new branch is refused if its id is closed
+    /// or too far in the future.
     fn step_entry(
         self: &Arc<Self>,
         entry: &mut Entry,
@@ -246,7 +250,8 @@ impl Branches {
         }
     }
 
-    /// Steps a branch whose decision is durably applied. `synced_at` is the witness of a commit in a shared journal.
+    /// Steps a branch whose decision is durably applied. `synced_at` is the witness of a commit in a shared
+    /// journal.
     pub(super) fn finish_decision(self: &Arc<Self>, transaction: TransactionId, synced_at: Option<Witness>) {
         if synced_at.is_some()
             && let Some(entry) = self.shards.lock(transaction).get_mut(&transaction)
@@ -265,7 +270,8 @@ impl Branches {
         }
     }
 
-    /// Notes the progress of a commit that needs a `sync`. Initiators wait for the commit, but not for the `sync`.
+    /// Notes the progress of a commit that needs a `sync`. Initiators wait for the commit, but not for the
+    /// `sync`.
     fn note_commit_call(&self, transaction: TransactionId, call: CommitCall) {
         if let Some(entry) = self.shards.lock(transaction).get_mut(&transaction) {
             entry.commit_call = call;
@@ -279,8 +285,8 @@ impl Branches {
         }
     }
 
-    /// Steps the branches whose records are durable. Calls are serialized, so when this one returns, any concurrent call has also stepped
-    /// the branches that it took.
+    /// Steps the branches whose records are durable. Calls are serialized, so when this one returns, any
+    /// concurrent call has also stepped the branches that it took.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
         let _guard = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
         for transaction in self.journal.take_recorded() {
@@ -329,7 +335,8 @@ impl Branches {
         }
     }
 
-    /// Aborts joined work at its deadline. Only the first operation arms the timer, because a transaction's deadline never moves.
+    /// Aborts joined work at its deadline. Only the first operation arms the timer, because a transaction's
+    /// deadline never moves.
     fn arm_deadline_timer(self: &Arc<Self>, entry: &mut Entry, now: Timestamp) {
         let Some(deadline) = entry.branch.join_deadline() else {
             entry.timer = None;
@@ -371,8 +378,9 @@ impl Branches {
         joined
     }
 
-    /// Remembers a read-only vote until some seconds after its deadline, so that a new leader that repeats the Prepare gets the same vote
-    /// (R6). Above the limit, the votes with the oldest deadlines are dropped first (R14).
+    /// Remembers a read-only vote until some seconds after its deadline, so that a new leader that repeats
+    /// the Prepare gets the same vote (R6). Above the limit, the votes with the oldest deadlines are dropped
+    /// first (R14).
     pub(super) fn remember_read_only(&self, transaction: TransactionId, deadline: Timestamp) {
         let now = self.clock.now();
         let mut read_only = self.read_only.lock().unwrap_or_else(PoisonError::into_inner);
@@ -452,8 +460,8 @@ impl Branches {
         self.accounting.note_recovered(transaction, since);
     }
 
-    /// Replaces or removes the entry of a branch, bypassing its state machine. If `veto` returns a value, the entry stays unchanged and
-    /// that value is returned.
+    /// Replaces or removes the entry of a branch, bypassing its state machine. If `veto` returns a value, the
+    /// entry stays unchanged and that value is returned.
     pub(super) fn replace<V>(
         &self,
         transaction: TransactionId,

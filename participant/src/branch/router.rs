@@ -54,8 +54,8 @@ impl MessageRouter {
         }
     }
 
-    /// Applies the watermark of a message (R7), and passes its input to the branch. The branch answers when it can, or refuses when the
-    /// caller's timeout has passed.
+    /// Applies the watermark of a message (R7), and passes its input to the branch. The branch answers when
+    /// it can, or refuses when the caller's timeout has passed.
     pub(crate) fn deliver(
         &self,
         transaction: TransactionId,
@@ -90,8 +90,9 @@ impl MessageRouter {
         describe(&self.branches, &self.calls, &self.stuck, transaction).await
     }
 
-    /// The witness (generation and journal position) to send with the acknowledgement of a commit. The cluster may forget the decision
-    /// after the acknowledgement, so it needs the position to detect an older copy of the journal (R7, R11).
+    /// The witness (generation and journal position) to send with the acknowledgement of a commit. The
+    /// cluster may forget the decision after the acknowledgement, so it needs the position to detect an older
+    /// copy of the journal (R7, R11).
     pub(crate) fn commit_witness(&self, acknowledgement: Acknowledgement) -> Result<Witness, Refusal> {
         let current = self.journal.commit_witness();
         current

@@ -60,7 +60,8 @@ impl SetAsideBranches {
         self.log_release(transaction, Release::Settled);
         let (sender, settled) = oneshot::channel();
         let this = self.clone();
-        // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for the task.
+        // A separate task, so that a cancelled caller does not interrupt the settlement. A shutdown waits for
+        // the task.
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
             if let Some(settled) = this.record_settled(transaction, settlement).await {
                 // The send fails only if the caller was cancelled and needs no result.
@@ -69,13 +70,15 @@ impl SetAsideBranches {
         });
         match settled.await {
             Ok(settled) => settled.map_err(SettleError::Stopped),
-            // Awaited here and not in the task, because a shutdown waits for the task before it stops the participant.
+            // Awaited here and not in the task, because a shutdown waits for the task before it stops the
+            // participant.
             Err(_) => Err(SettleError::Stopped(self.lifecycle.stopped().await)),
         }
     }
 
-    /// As [`settle`](Self::settle), for a coordinator that delivers this decision on behalf of an operator. Refuses while the
-    /// decision is being retried, because a retry may repeat the operator's change. Any other branch gets the decision as usual.
+    /// As [`settle`](Self::settle), for a coordinator that delivers this decision on behalf of an operator.
+    /// Refuses while the decision is being retried, because a retry may repeat the operator's change. Any
+    /// other branch gets the decision as usual.
     pub(super) async fn settle_delivered(
         &self,
         transaction: TransactionId,
@@ -94,8 +97,9 @@ impl SetAsideBranches {
         }
     }
 
-    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. After another failure the resource
-    /// manager must not be called again (R10), so this runs only at shutdown, where a failure affects no traffic.
+    /// Retries, once each, the branches that failed in an earlier generation and wait for an operator. After
+    /// another failure the resource manager must not be called again (R10), so this runs only at shutdown,
+    /// where a failure affects no traffic.
     pub(crate) async fn retry_at_shutdown(&self) {
         // The participant has stopped, perhaps because the resource manager failed.
         if self.lifecycle.check_running().is_err() {
@@ -120,7 +124,8 @@ impl SetAsideBranches {
         }
     }
 
-    /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant stops first.
+    /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant
+    /// stops first.
     async fn record_settled(
         &self,
         transaction: TransactionId,

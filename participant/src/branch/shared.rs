@@ -1,4 +1,5 @@
-//! Branches of a participant with a shared journal. Another process may have promised or committed such a branch, or may be working on it.
+//! Branches of a participant with a shared journal. Another process may have promised or committed such a
+//! branch, or may be working on it.
 
 mod local_branches;
 mod lookups;
@@ -78,7 +79,8 @@ impl SharedBranches {
         }
     }
 
-    /// Reads the shared journal, and then gives the input to the branch, or forwards the input to the process that works on the branch.
+    /// Reads the shared journal, and then gives the input to the branch, or forwards the input to the process
+    /// that works on the branch.
     fn look_up(self: &Arc<Self>, transaction: TransactionId, input: BranchInput, requester: Requester) {
         let (this, span, identity) = (Arc::clone(self), Span::current(), self.shared.identity());
         spawn_tracked(&self.lifecycle, &self.tasks, async move {
@@ -115,18 +117,20 @@ impl SharedBranches {
         });
     }
 
-    /// Takes over promises whose process may have died, and decisions that were settled at another process. None if the participant stops.
+    /// Takes over promises whose process may have died, and decisions that were settled at another process.
+    /// None if the participant stops.
     pub(crate) async fn adopt_open_promises(&self) -> Option<()> {
         // While the database is unavailable, this process cannot take over any promise.
         let open = async { self.shared.journal.open_promises().await };
         let open = self.supervisor.try_once("all", "open_promises", open).await?;
         for transaction in open.unwrap_or_default() {
-            // A draining process takes over no promise, because the drain waits for all branches of this process.
+            // A draining process takes over no promise, because the drain waits for all branches of this
+            // process.
             if self.lifecycle.is_draining() || self.local.has_branch(transaction, Branch::is_in_flight) {
                 continue;
             }
-            // Retries a failed lookup only in the next round, because the lookup may keep failing until a later promise in this list has
-            // ended.
+            // Retries a failed lookup only in the next round, because the lookup may keep failing until a
+            // later promise in this list has ended.
             if let Some(JournaledBranch::Promised(promise)) = self.journal.try_find(transaction).await?
                 && self.local.adopt(transaction, promise) == Replacement::Allowed
             {
@@ -136,7 +140,8 @@ impl SharedBranches {
         self.retry_settled().await
     }
 
-    /// Retries the decisions that are set aside here, and that an operator has settled at another process. None if the participant stops.
+    /// Retries the decisions that are set aside here, and that an operator has settled at another process.
+    /// None if the participant stops.
     async fn retry_settled(&self) -> Option<()> {
         for branch in self.stuck.list().into_iter().filter(|branch| branch.set_aside) {
             let found = self.journal.try_find(branch.transaction).await?;
@@ -146,7 +151,8 @@ impl SharedBranches {
                 StuckCall::Restore => false,
             });
             if is_settled {
-                // Ignores the error, because an operator may already have released the branch in this process.
+                // Ignores the error, because an operator may already have released the branch in this
+                // process.
                 let _ = self.stuck.release(branch.transaction, Release::Retry);
             }
         }

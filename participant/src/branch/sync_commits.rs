@@ -55,11 +55,12 @@ impl CommitSyncer {
         }
     }
 
-    /// Syncs all commits of the resource manager so far, and steps their branches. On return all of them have been stepped or
-    /// are being committed again, unless the participant stops.
+    /// Syncs all commits of the resource manager so far, and steps their branches. On return all of them have
+    /// been stepped or are being committed again, unless the participant stops.
     pub(crate) async fn sync(&self) {
         let _guard = self.pending.begin_sync().await;
-        // A forced write that has failed must not be repeated, because it could report success without the lost data (R10).
+        // A forced write that has failed must not be repeated, because it could report success without the
+        // lost data (R10).
         if self.lifecycle.check_running().is_err() {
             return;
         }

@@ -1,4 +1,5 @@
-//! Inquires about branches in doubt, in batches, until each has its decision (R5). A timeout never implies a decision (R3).
+//! Inquires about branches in doubt, in batches, until each has its decision (R5). A timeout never implies a
+//! decision (R3).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +20,8 @@ use unanimo_core::participant::{Backoff, INITIAL_INQUIRY_BACKOFF, MAX_INQUIRIES}
 /// Timeout of one call. The client tries all nodes within it, and the next round retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum backoff of a branch whose inquiries are refused. The refusals last until an operator removes their cause, and the next inquiry
-/// should follow soon after that.
+/// Maximum backoff of a branch whose inquiries are refused. The refusals last until an operator removes their
+/// cause, and the next inquiry should follow soon after that.
 const MAX_REFUSED_BACKOFF: Duration = Duration::from_secs(30);
 
 pub(crate) struct Inquirer {
@@ -45,7 +46,8 @@ impl Inquirer {
                 () = rounds.until_due(&self.in_doubt) => {}
             }
             let delay = self.jitter.of(rounds.backoff.next_delay());
-            // A cancelled round has handled every answer that it received; the other branches inquire after the participant's restart.
+            // A cancelled round has handled every answer that it received; the other branches inquire after
+            // the participant's restart.
             let asked = tokio::select! {
                 () = self.lifecycle.stopping() => return,
                 asked = self.ask_round(delay, rounds.failures) => asked,
@@ -72,8 +74,9 @@ impl Inquirer {
 
     /// Inquires about every branch that is due. True if anything was decided.
     ///
-    /// The first failed call ends the round, because the remaining calls would most likely fail too. After each failure the next round
-    /// starts with another batch, so that a batch that always fails does not starve the other batches.
+    /// The first failed call ends the round, because the remaining calls would most likely fail too. After
+    /// each failure the next round starts with another batch, so that a batch that always fails does not
+    /// starve the other batches.
     async fn ask_round(&self, delay: Duration, failures: usize) -> Result<bool, CallError> {
         for transaction in self.in_doubt.take_due(delay) {
             self.branches
@@ -160,9 +163,9 @@ impl Rounds {
         }
     }
 
-    /// Waits until a branch is due. A wait longer than the maximum backoff ends an outage, because it shows that the coordinators have
-    /// delivered the decisions of all branches that had inquired. Branches whose inquiries were refused do not count: they have a backoff
-    /// of their own.
+    /// Waits until a branch is due. A wait longer than the maximum backoff ends an outage, because it shows
+    /// that the coordinators have delivered the decisions of all branches that had inquired. Branches whose
+    /// inquiries were refused do not count: they have a backoff of their own.
     async fn until_due(&mut self, in_doubt: &BranchesInDoubt) {
         let begun = Instant::now();
         in_doubt.wait_until_due().await;
@@ -171,7 +174,8 @@ impl Rounds {
         }
     }
 
-    /// Records a round's result, in which `Ok(true)` means that a branch was decided. Returns true if the round begins an outage.
+    /// Records a round's result, in which `Ok(true)` means that a branch was decided. Returns true if the
+    /// round begins an outage.
     fn record_round<E>(&mut self, asked: &Result<bool, E>) -> bool {
         if matches!(asked, Ok(true)) {
             self.backoff.reset();

@@ -8,8 +8,8 @@ use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, Registr
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_core::{Address, Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
+use unanimo_transport::Credentials;
 
 use crate::backoff::Jitter;
 use crate::branch::BranchRecovery;
@@ -28,8 +28,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of the checks that this process is still the registered one, in multiples of the maximum backoff.
 const CHECK_INTERVAL_FACTOR: u32 = 30;
 
-/// The participant stops after this many refusals since its last successful registration. Fewer refusals may come from a race, or from one
-/// misconfigured node. With the backoff, reaching the limit takes some seconds.
+/// The participant stops after this many refusals since its last successful registration. Fewer refusals may
+/// come from a race, or from one misconfigured node. With the backoff, reaching the limit takes some seconds.
 const MAX_REFUSALS: u32 = 10;
 
 /// The stop reason if the participant has recorded a cluster identity, but the answering cluster has none.
@@ -41,7 +41,8 @@ pub(super) const WITHOUT_IDENTITY: &str = "this cluster has no identity, but the
 pub(super) struct Refusals(u32);
 
 impl Refusals {
-    /// Counts a registration that was refused as outdated or malformed. Other errors do not concern this process.
+    /// Counts a registration that was refused as outdated or malformed. Other errors do not concern this
+    /// process.
     pub(super) fn count(&mut self, error: &CallError) {
         if let CallError::Refused {
             reason: ErrorReason::Outdated | ErrorReason::Malformed,
@@ -56,8 +57,8 @@ impl Refusals {
         self.0 >= MAX_REFUSALS
     }
 
-    /// Whether a refusal for this reason stops the participant. One node's refusal is not always enough, because that node may be
-    /// misconfigured.
+    /// Whether a refusal for this reason stops the participant. One node's refusal is not always enough,
+    /// because that node may be misconfigured.
     pub(super) fn are_permanent(&self, reason: ErrorReason, client: &Client) -> bool {
         match reason {
             ErrorReason::WrongCluster => client.reaches_only_other_clusters(),
@@ -67,7 +68,8 @@ impl Refusals {
     }
 }
 
-/// Interval after which a process checks its registration again. The minimum prevents a busy loop if the backoff is zero.
+/// Interval after which a process checks its registration again. The minimum prevents a busy loop if the
+/// backoff is zero.
 pub(super) fn check_interval(options: &ParticipantOptions) -> Duration {
     INITIAL_BACKOFF.max(options.retry_pause_max.saturating_mul(CHECK_INTERVAL_FACTOR))
 }
@@ -95,8 +97,9 @@ pub(super) fn missing_position(seen: Position, reached: Position) -> StopReason 
     }
 }
 
-/// Waits for a call from a cluster with another identity. The caller may be the participant's own cluster after a restore, which gets no
-/// votes until the participant has registered with it. It may also be a foreign cluster that keeps calling, hence the backoff.
+/// Waits for a call from a cluster with another identity. The caller may be the participant's own cluster
+/// after a restore, which gets no votes until the participant has registered with it. It may also be a
+/// foreign cluster that keeps calling, hence the backoff.
 pub(super) async fn called_by_other_cluster(lifecycle: &Lifecycle, backoff: &mut Backoff, jitter: &Jitter) {
     lifecycle.called_by_other_cluster().await;
     tokio::time::sleep(jitter.of(backoff.next_delay())).await;
@@ -118,20 +121,21 @@ pub(super) fn log_cluster_replacement(
     );
 }
 
-/// Registers the participant's address and journal position until the cluster has confirmed them (R11). Then checks
-/// periodically whether another process has registered under the same name.
+/// Registers the participant's address and journal position until the cluster has confirmed them (R11). Then
+/// checks periodically whether another process has registered under the same name.
 ///
-/// No branch is prepared before the confirmation. Otherwise a vote could report a later journal position before the registration arrives,
-/// and the registration would seem to come from an old copy of the data. A real old copy could also prepare branches until it is detected.
-/// For the same reason, transactions that the resource manager has prepared without a Prepared record are aborted only after the
-/// confirmation.
+/// No branch is prepared before the confirmation. Otherwise a vote could report a later journal position
+/// before the registration arrives, and the registration would seem to come from an old copy of the data. A
+/// real old copy could also prepare branches until it is detected. For the same reason, transactions that the
+/// resource manager has prepared without a Prepared record are aborted only after the confirmation.
 pub(crate) struct Registrar {
     pub(crate) client: Client,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) generation: Generation,
-    /// The end of the journal before the first unconfirmed generation: see [`RegistrationPosition`](unanimo_core::RegistrationPosition).
+    /// The end of the journal before the first unconfirmed generation: see
+    /// [`RegistrationPosition`](unanimo_core::RegistrationPosition).
     pub(crate) registration_position: Position,
     pub(crate) store: Arc<Store>,
     pub(crate) ended: Arc<EndedTransactions>,
@@ -188,8 +192,8 @@ impl Registrar {
         }
     }
 
-    /// Records the cluster's confirmation, binds the database, and aborts unpromised transactions. Has to complete before the first
-    /// prepare and the first acknowledgement of this generation.
+    /// Records the cluster's confirmation, binds the database, and aborts unpromised transactions. Has to
+    /// complete before the first prepare and the first acknowledgement of this generation.
     async fn handle_confirmation(&self, identity: Option<ClusterIdentity>) {
         let recorded = self.store.record_registration(self.generation, identity).await;
         if let Err(reason) = recorded {
@@ -210,8 +214,9 @@ impl Registrar {
         }
     }
 
-    /// Stops the participant when the cluster has registered a replacement: another process that runs from a copy of the data folder.
-    /// Coordinators do not call the replaced process, and its prepared branches do not count.
+    /// Stops the participant when the cluster has registered a replacement: another process that runs from a
+    /// copy of the data folder. Coordinators do not call the replaced process, and its prepared branches do
+    /// not count.
     async fn watch_for_replacement(&self) {
         let interval = check_interval(&self.options);
         let address = self.options.address.parse::<Address>();
@@ -224,8 +229,9 @@ impl Registrar {
                 () = tokio::time::sleep(self.jitter.of(interval)) => {}
                 () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => {}
             }
-            // The leader of a cluster without an identity may register the caller's host in place of `0.0.0.0`, and then refuse a
-            // repeated registration as outdated, because the two addresses differ.
+            // The leader of a cluster without an identity may register the caller's host in place of
+            // `0.0.0.0`, and then refuse a repeated registration as outdated, because the two addresses
+            // differ.
             if is_unspecified && self.identity.known().is_none() {
                 continue;
             }
@@ -262,7 +268,8 @@ impl Registrar {
                 }) if self.client.reaches_only_other_clusters() => {
                     return self.lifecycle.stop(StopReason::Refused { message });
                 }
-                // Stops, because a certificate problem that blocks the participant's calls also blocks the nodes' calls to the participant.
+                // Stops, because a certificate problem that blocks the participant's calls also blocks the
+                // nodes' calls to the participant.
                 Err(CallError::Refused {
                     reason: ErrorReason::Malformed,
                     message,
@@ -278,7 +285,8 @@ impl Registrar {
                     self.identity.set(identity);
                     other_cluster_backoff.reset();
                 }
-                // Lags by one round, because a resource manager needs the marks of recent commits to detect a failover that lost them.
+                // Lags by one round, because a resource manager needs the marks of recent commits to detect a
+                // failover that lost them.
                 Ok(_) => self.ended.confirm(std::mem::replace(&mut ended_before, ended)),
                 // The registration stays valid, and the error does not prove a replacement.
                 Err(error) => {

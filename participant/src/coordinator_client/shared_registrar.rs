@@ -14,8 +14,8 @@ use unanimo_core::registration::{
 };
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::Credentials;
 use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
+use unanimo_transport::Credentials;
 
 use super::registration::{
     INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster, check_interval,
@@ -30,11 +30,13 @@ use crate::resource_manager::CallSupervisor;
 use crate::shared_journal::{HEARTBEAT_INTERVAL, SharedState};
 use crate::{ParticipantOptions, StopReason};
 
-/// Consecutive overtaken registrations that are retried after the initial backoff. A longer delay does not help to win the race.
+/// Consecutive overtaken registrations that are retried after the initial backoff. A longer delay does not
+/// help to win the race.
 const QUICK_RETRIES: u32 = 100;
 
-/// Maintains the registration of a participant whose processes share a journal. It registers the addresses of all processes whenever they
-/// change, and each generation of the journal before that generation's first promise (R11).
+/// Maintains the registration of a participant whose processes share a journal. It registers the addresses of
+/// all processes whenever they change, and each generation of the journal before that generation's first
+/// promise (R11).
 pub(crate) struct SharedRegistrar {
     pub(crate) client: Client,
     pub(crate) credentials: Option<Credentials>,
@@ -58,7 +60,8 @@ struct LastRegistration {
 /// The result of one attempt to bring the registration up to date.
 enum RegistrationOutcome {
     Registered,
-    /// A vote with a later position has reached the cluster first, and no process has registered the new addresses yet.
+    /// A vote with a later position has reached the cluster first, and no process has registered the new
+    /// addresses yet.
     Overtaken,
     /// The attempt failed, and is retried with backoff.
     Failed,
@@ -127,7 +130,8 @@ impl SharedRegistrar {
         self.jitter.of(backoff.next_delay())
     }
 
-    /// The shared state after the delay of a retry, or else at the next regular heartbeat. None if the heartbeat fails.
+    /// The shared state after the delay of a retry, or else at the next regular heartbeat. None if the
+    /// heartbeat fails.
     async fn next_state(&self, retry_delay: Option<Duration>) -> Option<SharedState> {
         let Some(delay) = retry_delay else {
             return self.heartbeats.next().await;
@@ -136,8 +140,8 @@ impl SharedRegistrar {
         self.heartbeats.request().await
     }
 
-    /// Waits for a call from another cluster, and returns the backoff for the next one. Not cancel-safe: dropping the future during the
-    /// backoff loses the call.
+    /// Waits for a call from another cluster, and returns the backoff for the next one. Not cancel-safe:
+    /// dropping the future during the backoff loses the call.
     async fn wait_for_other_cluster(&self, mut backoff: Backoff) -> Backoff {
         called_by_other_cluster(&self.lifecycle, &mut backoff, &self.jitter).await;
         backoff
@@ -175,7 +179,8 @@ impl SharedRegistrar {
 
     async fn register(&self, state: &SharedState, refusals: &mut Refusals) -> RegistrationOutcome {
         let (witness, purpose) = match state.is_confirmed {
-            // The sync yields a new position, so that a late registration cannot restore an earlier list of addresses.
+            // The sync yields a new position, so that a late registration cannot restore an earlier list of
+            // addresses.
             true => match self
                 .supervisor
                 .try_once("all", "sync", self.shared.journal.sync())
@@ -185,7 +190,8 @@ impl SharedRegistrar {
                 Some(None) => return RegistrationOutcome::Failed,
                 None => return RegistrationOutcome::Stopped,
             },
-            // Registers the position from when the database server started, because a newer position would hide missing records.
+            // Registers the position from when the database server started, because a newer position would
+            // hide missing records.
             false => (state.witness, RegistrationPurpose::Start),
         };
         let addresses = self.addresses_to_register(state);
@@ -200,8 +206,8 @@ impl SharedRegistrar {
         }
     }
 
-    /// The addresses to register, which all processes choose identically. An omitted process still gets the Prepares for its joined work,
-    /// because another process forwards them.
+    /// The addresses to register, which all processes choose identically. An omitted process still gets the
+    /// Prepares for its joined work, because another process forwards them.
     fn addresses_to_register(&self, state: &SharedState) -> Addresses {
         let all: BTreeSet<&String> = state.addresses.iter().collect();
         let (participant, processes, limit) = (&self.options.name, all.len(), Addresses::LIMIT);
@@ -215,8 +221,8 @@ impl SharedRegistrar {
         Addresses::Shared(all.into_iter().take(limit).cloned().collect())
     }
 
-    /// Adopts promises whose process may be dead, until the participant stops. This is a separate loop, because adoption blocks until the
-    /// generation is registered.
+    /// Adopts promises whose process may be dead, until the participant stops. This is a separate loop,
+    /// because adoption blocks until the generation is registered.
     async fn keep_adopting(&self) {
         while self.shared_branches.adopt_open_promises().await.is_some()
             && self.supervisor.wait(HEARTBEAT_INTERVAL).await.is_some()

@@ -1,7 +1,8 @@
-//! Lets concurrent callers share one call to the database, such as a sync of the journal or a search for expired holds.
+//! Lets concurrent callers share one call to the database, such as a sync of the journal or a search for
+//! expired holds.
 //!
-//! Hundreds of branches may need the same call after a failover, or when an item sells out. The calls run one at a time, so without sharing
-//! they would queue, and occupy the connections for decisions.
+//! Hundreds of branches may need the same call after a failover, or when an item sells out. The calls run one
+//! at a time, so without sharing they would queue, and occupy the connections for decisions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -28,7 +29,8 @@ impl<T> Default for CallBatcher<T> {
 }
 
 impl<T: Copy> CallBatcher<T> {
-    /// Returns the result of a call that began after this caller arrived: another caller's call if one exists, or else `call`. Cancel-safe.
+    /// Returns the result of a call that began after this caller arrived: another caller's call if one
+    /// exists, or else `call`. Cancel-safe.
     ///
     /// # Errors
     ///

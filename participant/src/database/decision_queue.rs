@@ -1,7 +1,8 @@
 //! Backpressure from decisions to new reservations.
 //!
-//! An initiator gets its answer before the participant applies the decision, and a reservation holds no lock that would delay the next
-//! one. If `confirm` is slower than `reserve`, as on a hot row, decisions would pile up for as long as the load lasts.
+//! An initiator gets its answer before the participant applies the decision, and a reservation holds no lock
+//! that would delay the next one. If `confirm` is slower than `reserve`, as on a hot row, decisions would
+//! pile up for as long as the load lasts.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,8 +15,8 @@ use crate::ResourceError;
 /// Number of waiting decisions, per connection, above which new reservations wait.
 const MAX_WAITING_PER_CONNECTION: usize = 4;
 
-/// The decisions of one process that wait for a connection. They wait here and not in the pool, so that lookups do not queue behind
-/// them in an adapter that has one pool for both.
+/// The decisions of one process that wait for a connection. They wait here and not in the pool, so that
+/// lookups do not queue behind them in an adapter that has one pool for both.
 #[derive(Debug)]
 pub struct DecisionQueue {
     connections: Semaphore,
@@ -76,8 +77,9 @@ impl DecisionQueue {
         acquired.ok().and_then(Result::ok).ok_or_else(backlog_error)
     }
 
-    /// Delays a new reservation while too many decisions wait. The caller must not hold a lock that a decision needs. It holds its slot in
-    /// the pool for operations, so that the end of a backlog releases at most one reservation per connection.
+    /// Delays a new reservation while too many decisions wait. The caller must not hold a lock that a
+    /// decision needs. It holds its slot in the pool for operations, so that the end of a backlog releases at
+    /// most one reservation per connection.
     ///
     /// # Errors
     ///

@@ -1,5 +1,6 @@
-//! Cleans up after earlier runs of a participant with a data folder, which leave connections, promises and marks at its database server. A
-//! mark is a row that records a commit, so that a repeated commit is recognised.
+//! Cleans up after earlier runs of a participant with a data folder, which leave connections, promises and
+//! marks at its database server. A mark is a row that records a commit, so that a repeated commit is
+//! recognised.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -18,8 +19,8 @@ pub struct EarlierRuns {
 }
 
 impl EarlierRuns {
-    /// Ends the connections of earlier runs. Call it after the participant has locked its data folder. Otherwise a second process that was
-    /// started by mistake would end the connections of the first one.
+    /// Ends the connections of earlier runs. Call it after the participant has locked its data folder.
+    /// Otherwise a second process that was started by mistake would end the connections of the first one.
     ///
     /// # Errors
     ///

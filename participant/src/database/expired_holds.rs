@@ -15,19 +15,20 @@ use crate::ResourceError;
 /// Maximum number of holds that one query returns, besides those whose release has failed.
 const PAGE: usize = 10_000;
 
-/// Retry budget: the number of failed retries after which a search skips the rest of a page. Refusals wait for the search, and the releases
-/// of thousands of holds may fail each time, as after an incompatible change of their operation.
+/// Retry budget: the number of failed retries after which a search skips the rest of a page. Refusals wait
+/// for the search, and the releases of thousands of holds may fail each time, as after an incompatible change
+/// of their operation.
 const MAX_FAILED_RETRIES: usize = 8;
 
-/// The attempts of a process to release expired holds. Each attempt is a separate task, so that a hanging release delays the other releases
-/// only briefly.
+/// The attempts of a process to release expired holds. Each attempt is a separate task, so that a hanging
+/// release delays the other releases only briefly.
 pub(super) struct ExpiredHolds {
     /// The last attempt to release each hold, unless it is known to have succeeded. Locked during a search.
     attempts: Mutex<BTreeMap<HoldId, ExpiryTask>>,
     /// Maximum number of concurrent attempts.
     parallel: usize,
-    /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt that hangs, so the total stays
-    /// below twice this duration.
+    /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt
+    /// that hangs, so the total stays below twice this duration.
     wait: Duration,
     failures: Arc<FailureLog>,
 }
@@ -37,13 +38,14 @@ pub(super) struct ExpiredHolds {
 pub enum HoldSearch {
     /// No expired hold is left.
     Complete,
-    /// Expired holds may be left: the release of one has failed or continues, or the search itself has failed.
+    /// Expired holds may be left: the release of one has failed or continues, or the search itself has
+    /// failed.
     Incomplete,
 }
 
 impl HoldSearch {
-    /// The reason to report for a refusal that follows this search. If an expired hold may have caused the refusal, the reason gets the
-    /// prefix `busy:`, which tells the caller that a retry may succeed.
+    /// The reason to report for a refusal that follows this search. If an expired hold may have caused the
+    /// refusal, the reason gets the prefix `busy:`, which tells the caller that a retry may succeed.
     pub fn refusal(self, reason: String) -> String {
         match self {
             Self::Incomplete if !reason.starts_with(BUSY) => format!("{BUSY} {reason}"),
@@ -76,8 +78,8 @@ impl ExpiredHolds {
         }
     }
 
-    /// Whether this reference and running attempts are the only users of the database. If so, the caller must not start further attempts,
-    /// which would keep the database open forever.
+    /// Whether this reference and running attempts are the only users of the database. If so, the caller must
+    /// not start further attempts, which would keep the database open forever.
     pub(super) async fn is_abandoned<T>(&self, database: &Arc<T>) -> bool {
         let running = running(&*self.attempts.lock().await);
         Arc::strong_count(database) <= 1 + running
@@ -111,7 +113,8 @@ impl ExpiredHolds {
         }
     }
 
-    /// Starts an attempt for each hold, as long as slots and the retry budget last. Returns how many have succeeded.
+    /// Starts an attempt for each hold, as long as slots and the retry budget last. Returns how many have
+    /// succeeded.
     async fn release_page<R>(
         &self,
         participant: &ParticipantId,
@@ -126,7 +129,8 @@ impl ExpiredHolds {
             let found: BTreeSet<&HoldId> = expired.iter().collect();
             attempts.retain(|hold, attempt| attempt.is_running() || found.contains(hold));
         }
-        // Holds whose release has failed come last, least recently tried first, because some may hang every time.
+        // Holds whose release has failed come last, least recently tried first, because some may hang every
+        // time.
         expired.sort_by_cached_key(|hold| attempts.get(hold).map(|attempt| attempt.begun));
         let (mut wait, mut released, mut failed_retries) = (self.wait, 0, 0);
         // The running attempts are listed separately, because thousands of attempts may have failed.
@@ -198,7 +202,8 @@ mod tests {
     /// How long a hanging release takes.
     const HANG_TIME: Duration = Duration::from_secs(30);
 
-    /// The expired holds in a database. The name of a hold determines whether its release hangs, fails, fails once or succeeds.
+    /// The expired holds in a database. The name of a hold determines whether its release hangs, fails, fails
+    /// once or succeeds.
     #[derive(Clone, Default)]
     struct Database {
         holds: Arc<std::sync::Mutex<Vec<HoldId>>>,

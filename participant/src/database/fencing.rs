@@ -1,7 +1,8 @@
-//! Fencing of silent processes. The database server keeps the sessions and locks of a process that is paused, or whose machine or network
-//! has failed, so the other processes kill these sessions.
+//! Fencing of silent processes. The database server keeps the sessions and locks of a process that is paused,
+//! or whose machine or network has failed, so the other processes kill these sessions.
 //!
-//! Safety does not depend on the failure detector: for a process that is still alive, fencing only resets its connections.
+//! Safety does not depend on the failure detector: for a process that is still alive, fencing only resets its
+//! connections.
 
 use std::error::Error;
 use std::sync::{Mutex, PoisonError};
@@ -18,8 +19,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the heartbeats of a process must have been timely before it fences another.
 const MIN_STREAK: Duration = Duration::from_secs(3);
 
-/// Tracks whether this process's own heartbeats are timely. After a stall of the server all processes look silent, and the first process to
-/// send a heartbeat must not fence the others.
+/// Tracks whether this process's own heartbeats are timely. After a stall of the server all processes look
+/// silent, and the first process to send a heartbeat must not fence the others.
 #[derive(Debug, Default)]
 pub struct LocalHealth(Mutex<Option<HeartbeatStreak>>);
 
@@ -30,7 +31,8 @@ struct HeartbeatStreak {
 }
 
 impl LocalHealth {
-    /// Records the reply to a heartbeat. Returns whether this process may fence the processes that the reply shows as silent.
+    /// Records the reply to a heartbeat. Returns whether this process may fence the processes that the reply
+    /// shows as silent.
     pub fn note_heartbeat(&self) -> bool {
         let mut streak = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
@@ -41,7 +43,8 @@ impl LocalHealth {
     }
 }
 
-/// Logs the fencing of the process at `address`. `killed` is the number of killed sessions; a process that has exited has none.
+/// Logs the fencing of the process at `address`. `killed` is the number of killed sessions; a process that
+/// has exited has none.
 pub fn log_fencing(participant: &ParticipantId, address: &str, killed: Result<usize, impl Error>) {
     match killed {
         Ok(0) => {}

@@ -1,14 +1,16 @@
 //! Passes the queries of a service's request handler to the SQL transaction of its branch.
 //!
-//! The participant calls the resource manager in the order of the branch's operations, and passes only bytes. So a handler joins with a
-//! ticket as its operation, and its queries wait here until the resource manager receives that ticket.
+//! The participant calls the resource manager in the order of the branch's operations, and passes only bytes.
+//! So a handler joins with a ticket as its operation, and its queries wait here until the resource manager
+//! receives that ticket.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-/// Prefix of a ticket. No JSON text begins with these bytes, so a JSON operation is never mistaken for a ticket.
+/// Prefix of a ticket. No JSON text begins with these bytes, so a JSON operation is never mistaken for a
+/// ticket.
 const TICKET: &[u8] = b"\0unanimo handler ";
 
 /// Waiting queries, by their ticket.

@@ -1,5 +1,5 @@
-//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have caused. Releases of expired holds
-//! take priority over waiting customers.
+//! Schedules the searches for expired holds: periodically, and after a refusal that such holds may have
+//! caused. Releases of expired holds take priority over waiting customers.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,8 +26,8 @@ pub struct HoldExpiry {
 }
 
 impl HoldExpiry {
-    /// `connections` is the size of the pool for holds, and releasing expired holds uses up to half of it. Callers of the service wait
-    /// for at most `operation_timeout`.
+    /// `connections` is the size of the pool for holds, and releasing expired holds uses up to half of it.
+    /// Callers of the service wait for at most `operation_timeout`.
     pub fn new(
         participant: ParticipantId,
         connections: usize,
@@ -62,8 +62,9 @@ impl HoldExpiry {
         self.enabled.initialized()
     }
 
-    /// Admits customers' calls to the pool for holds, in arrival order. They wait here, so that the release of an expired hold does not
-    /// queue behind them in the pool. The caller keeps the permit until it has released its connection.
+    /// Admits customers' calls to the pool for holds, in arrival order. They wait here, so that the release
+    /// of an expired hold does not queue behind them in the pool. The caller keeps the permit until it has
+    /// released its connection.
     ///
     /// # Errors
     ///
@@ -74,7 +75,8 @@ impl HoldExpiry {
         acquired.ok().and_then(Result::ok).ok_or_else(exhausted)
     }
 
-    /// Runs `search` periodically, until the database is dropped. `expiry` returns the database's instance of this type.
+    /// Runs `search` periodically, until the database is dropped. `expiry` returns the database's instance of
+    /// this type.
     pub async fn keep_searching<T, S>(
         database: Weak<T>,
         expiry: fn(&T) -> &Self,
@@ -100,8 +102,8 @@ impl HoldExpiry {
         }
     }
 
-    /// Calls `release` for each expired hold. `find` returns the oldest holds, up to a limit. Searches are serialized, so that a later
-    /// search does not repeat the work of an earlier one.
+    /// Calls `release` for each expired hold. `find` returns the oldest holds, up to a limit. Searches are
+    /// serialized, so that a later search does not repeat the work of an earlier one.
     ///
     /// # Errors
     ///
@@ -118,8 +120,9 @@ impl HoldExpiry {
         self.expired_holds.release(&self.participant, find, release).await
     }
 
-    /// Runs `search` after a refusal with this reason. None if expired holds cannot have caused the refusal. Otherwise a retry may succeed,
-    /// because this process or another one may have released holds. Concurrent refusals share a search.
+    /// Runs `search` after a refusal with this reason. None if expired holds cannot have caused the refusal.
+    /// Otherwise a retry may succeed, because this process or another one may have released holds. Concurrent
+    /// refusals share a search.
     pub async fn make_room(
         &self,
         reason: &str,

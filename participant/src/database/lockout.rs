@@ -1,6 +1,7 @@
-//! Lockout: a pool has no connection left and cannot log in, as with a stale password or without free file descriptors. Heartbeats would
-//! still succeed on their open connection, and coordinators would keep sending transactions. So the process suspends its heartbeats, and
-//! the other processes [fence](crate::database::fencing) and deregister it.
+//! Lockout: a pool has no connection left and cannot log in, as with a stale password or without free file
+//! descriptors. Heartbeats would still succeed on their open connection, and coordinators would keep sending
+//! transactions. So the process suspends its heartbeats, and the other processes
+//! [fence](crate::database::fencing) and deregister it.
 
 use std::error::Error;
 
@@ -8,10 +9,12 @@ use unanimo_core::error_chain;
 
 use crate::ResourceError;
 
-/// Decides whether to send a heartbeat, given the result of the pools' `check_login` for those that transactions need.
+/// Decides whether to send a heartbeat, given the result of the pools' `check_login` for those that
+/// transactions need.
 ///
-/// The last live process continues despite a lockout, because its decisions may release the locks that keep the server's connections busy.
-/// `has_live_peer` must use the pool for lookups and syncs: without that pool the process cannot finish any branch.
+/// The last live process continues despite a lockout, because its decisions may release the locks that keep
+/// the server's connections busy. `has_live_peer` must use the pool for lookups and syncs: without that pool
+/// the process cannot finish any branch.
 ///
 /// # Errors
 ///

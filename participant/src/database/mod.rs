@@ -24,6 +24,6 @@ pub use lockout::admit_heartbeat;
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
-pub use unanimo_proto::exchange::yield_to_ready_tasks;
+pub use unanimo_transport::exchange::yield_to_ready_tasks;
 
 pub use crate::resource_manager::queue_deadline;

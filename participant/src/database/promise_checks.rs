@@ -1,4 +1,5 @@
-//! Compares the promises of this run with those at the server. Logs and counts the differences, and changes nothing.
+//! Compares the promises of this run with those at the server. Logs and counts the differences, and changes
+//! nothing.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +7,8 @@ use crate::{ParticipantId, ResourceError, TransactionId};
 
 /// Logs and counts the promises that the server has lost.
 ///
-/// `missing` has the promises that were in memory before the query to the server, and that the server did not list. `is_lost` checks one of
-/// these promises again, because it may have ended in between.
+/// `missing` has the promises that were in memory before the query to the server, and that the server did not
+/// list. `is_lost` checks one of these promises again, because it may have ended in between.
 ///
 /// # Errors
 ///
@@ -28,10 +29,12 @@ pub async fn count_lost<F: Future<Output = Result<bool, ResourceError>>>(
     Ok(lost)
 }
 
-/// Logs and counts the promises in `listed` that have ended in this process, and that `list_again` still returns.
+/// Logs and counts the promises in `listed` that have ended in this process, and that `list_again` still
+/// returns.
 ///
-/// `listed` contains promises that the server has listed; `list_again` returns only those of this run. `is_known` returns whether this
-/// process still works on a branch. One listing is not enough, because a promise may end while the server's reply is in transit.
+/// `listed` contains promises that the server has listed; `list_again` returns only those of this run.
+/// `is_known` returns whether this process still works on a branch. One listing is not enough, because a
+/// promise may end while the server's reply is in transit.
 ///
 /// # Errors
 ///

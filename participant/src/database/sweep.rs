@@ -30,7 +30,8 @@ pub async fn abort_interrupted<F: Future<Output = Result<(), ResourceError>>>(
     aborted
 }
 
-/// Runs `aborts` and `check` concurrently, and logs their errors. Repeats `check` after each `interval` until `aborts` has completed.
+/// Runs `aborts` and `check` concurrently, and logs their errors. Repeats `check` after each `interval` until
+/// `aborts` has completed.
 pub async fn sweep<F: Future<Output = Result<(), ResourceError>>>(
     participant: &ParticipantId,
     interval: Duration,

@@ -1,8 +1,8 @@
 //! The journal of a participant whose processes share a database, through an adapter's
 //! [`SharedJournal`](crate::shared_journal::SharedJournal).
 //!
-//! The database makes a promise durable together with its work, and a commit together with its mark. So the records that a branch appends
-//! need no disk: they only update the hints of this process.
+//! The database makes a promise durable together with its work, and a commit together with its mark. So the
+//! records that a branch appends need no disk: they only update the hints of this process.
 
 mod client;
 mod outcomes;
@@ -65,8 +65,8 @@ impl DatabaseJournal {
         &self.shared
     }
 
-    /// Makes earlier commits durable, provided that they began in the returned generation: see [`shared_commit_witness`]. None if the
-    /// participant stops.
+    /// Makes earlier commits durable, provided that they began in the returned generation: see
+    /// [`shared_commit_witness`]. None if the participant stops.
     pub(crate) async fn sync_commits(&self) -> Option<Witness> {
         self.supervisor
             .retry_until_done("sync", || Box::pin(self.shared.sync()))
@@ -76,7 +76,8 @@ impl DatabaseJournal {
     /// Completes the error of a commit that found neither its promise nor its mark.
     async fn explain_loss(&self, transaction: TransactionId, error: String) -> String {
         let is_closed = || self.shared.is_closed(transaction);
-        // The lookup updates the watermark: another process may have closed the transaction since the last heartbeat.
+        // The lookup updates the watermark: another process may have closed the transaction since the last
+        // heartbeat.
         let is_known = is_closed() || self.try_find(transaction).await.flatten().is_some();
         match (is_closed(), is_known) {
             (true, _) => format!("{error}; the transaction is closed, so {MAY_BE_COMMITTED}"),
@@ -140,14 +141,15 @@ impl Journal for DatabaseJournal {
         Box::pin(async move {
             let explain = |error| self.explain_loss(transaction, error);
             self.calls.commit_explained(transaction, &redo, explain).await?;
-            // The acknowledgement carries a position of the shared journal, which only a later `sync` returns.
+            // The acknowledgement carries a position of the shared journal, which only a later `sync`
+            // returns.
             Some(Durable::AfterSync)
         })
     }
 
     fn abort(&self, transaction: TransactionId, holds: Holds) -> Call<'_, ()> {
-        // Adapters roll back a promise if and only if they get an empty redo. Work must never look like that, whatever redo it has, because
-        // the promise under its id would be that of another process.
+        // Adapters roll back a promise if and only if they get an empty redo. Work must never look like that,
+        // whatever redo it has, because the promise under its id would be that of another process.
         let redo = match holds {
             Holds::Promise(_) => Some(Bytes::new()),
             Holds::Work(redo) => (!redo.is_empty()).then_some(redo),
@@ -231,7 +233,8 @@ impl Journal for DatabaseJournal {
         Ok(self.outcomes().branch(transaction))
     }
 
-    /// The resource manager may forget these commits without waiting for a registration: their marks stay until they are closed.
+    /// The resource manager may forget these commits without waiting for a registration: their marks stay
+    /// until they are closed.
     fn note_committed(&self, transactions: &[TransactionId]) {
         self.ended.add(transactions);
         self.ended.confirm(self.ended.end());

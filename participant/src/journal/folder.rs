@@ -1,4 +1,5 @@
-//! The journal of a participant with a data folder: the resource manager votes and applies decisions, and the [`Store`] records that.
+//! The journal of a participant with a data folder: the resource manager votes and applies decisions, and the
+//! [`Store`] records that.
 
 use std::sync::Arc;
 
@@ -97,10 +98,11 @@ impl Journal for FolderJournal {
         decision: Option<PendingDecision>,
     ) -> Call<'_, Result<Option<Witness>, StopReason>> {
         Box::pin(async move {
-            // Precedes the record, because the next start fails if the resource manager still lists a committed transaction as prepared.
+            // Precedes the record, because the next start fails if the resource manager still lists a
+            // committed transaction as prepared.
             self.calls.settle(transaction, settlement).await?;
-            // Syncs even an Aborted record, which usually needs no sync (R4). Otherwise an operator would have to settle the branch again
-            // after a crash.
+            // Syncs even an Aborted record, which usually needs no sync (R4). Otherwise an operator would
+            // have to settle the branch again after a crash.
             Some(match decision {
                 Some(decision) => self.store.record_end(&decision.end).await.map(|()| None),
                 None => Ok(None),

@@ -1,8 +1,9 @@
 //! Parses an operation from JSON, without dropping any of it.
 //!
-//! During a rollout an initiator may send a field that this process does not know yet. By default serde skips such a field, so the process
-//! would promise a part of the operation, such as a transfer without its fee, while the other members apply all of it. Instead the process
-//! refuses the operation as busy, because a later attempt may reach a process that knows the field.
+//! During a rollout an initiator may send a field that this process does not know yet. By default serde skips
+//! such a field, so the process would promise a part of the operation, such as a transfer without its fee,
+//! while the other members apply all of it. Instead the process refuses the operation as busy, because a
+//! later attempt may reach a process that knows the field.
 
 mod probe;
 
@@ -29,9 +30,9 @@ pub enum OperationError {
 
 /// Parses an operation from JSON, and refuses fields that its type would ignore, at any depth.
 ///
-/// The adapters for databases call this function. A [`ResourceManager`](crate::ResourceManager) of your own answers an error with a No
-/// whose reason is [`refusal_reason`]. A type that means to accept any field has to keep it, as with
-/// `#[serde(flatten)] others: serde_json::Map<String, serde_json::Value>`.
+/// The adapters for databases call this function. A [`ResourceManager`](crate::ResourceManager) of your own
+/// answers an error with a No whose reason is [`refusal_reason`]. A type that means to accept any field has
+/// to keep it, as with `#[serde(flatten)] others: serde_json::Map<String, serde_json::Value>`.
 ///
 /// # Errors
 ///
@@ -52,7 +53,8 @@ pub fn parse_operation<O: DeserializeOwned>(json: &[u8]) -> Result<O, OperationE
     }
 }
 
-/// The reason of the No for an operation that cannot be parsed. For an [unknown field](OperationError::UnknownField) it begins with `busy:`.
+/// The reason of the No for an operation that cannot be parsed. For an [unknown
+/// field](OperationError::UnknownField) it begins with `busy:`.
 pub fn refusal_reason(error: &(dyn Error + 'static)) -> String {
     match error.downcast_ref() {
         Some(OperationError::UnknownField { .. }) => {

@@ -1,10 +1,11 @@
 //! Finds the unknown fields that serde drops without a trace.
 //!
-//! A plain struct skips an unknown field by a call that `serde_ignored` observes. But an enum with `tag` or `untagged`, and a struct with
-//! `flatten`, first copy their whole object into a buffer, and never read the unknown fields from it. To find those, this module parses the
-//! operation again for each buffered field, with a value in its place that no type accepts. If the parse reports exactly the errors that it
-//! reported before, nothing has looked at the field. Errors count even if the type recovers from them, as an untagged enum does when it
-//! tries its next variant, so a field that is read is never taken for an unknown one.
+//! A plain struct skips an unknown field by a call that `serde_ignored` observes. But an enum with `tag` or
+//! `untagged`, and a struct with `flatten`, first copy their whole object into a buffer, and never read the
+//! unknown fields from it. To find those, this module parses the operation again for each buffered field,
+//! with a value in its place that no type accepts. If the parse reports exactly the errors that it reported
+//! before, nothing has looked at the field. Errors count even if the type recovers from them, as an untagged
+//! enum does when it tries its next variant, so a field that is read is never taken for an unknown one.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -17,8 +18,8 @@ use serde::forward_to_deserialize_any;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-/// Bounds the time for one operation, as the bytes that all its probes parse together. Beyond it the later elements of long lists are not
-/// probed: each name is probed once before any is probed again.
+/// Bounds the time for one operation, as the bytes that all its probes parse together. Beyond it the later
+/// elements of long lists are not probed: each name is probed once before any is probed again.
 const MAX_PROBED_BYTES: usize = 4 << 20;
 
 thread_local! {
@@ -97,7 +98,8 @@ impl de::Error for ProbeError {
     }
 }
 
-/// Values that JSON cannot express. A type that takes one of them, such as a byte buffer or a struct with `flatten`, refuses the other.
+/// Values that JSON cannot express. A type that takes one of them, such as a byte buffer or a struct with
+/// `flatten`, refuses the other.
 #[derive(Clone, Copy)]
 enum Poison {
     Bytes,

@@ -1,5 +1,5 @@
-//! Builds a participant from its parts: checks the options, opens the journal, connects the components, and spawns the background
-//! tasks.
+//! Builds a participant from its parts: checks the options, opens the journal, connects the components, and
+//! spawns the background tasks.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -16,9 +16,9 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Address, Generation};
 use unanimo_journal::{Disk, RunningWriter};
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{Clock, Connector, Credentials, PlainText, TlsConnector};
 use unanimo_table::Table;
 use unanimo_trace::FailureLog;
+use unanimo_transport::{Clock, Connector, Credentials, PlainText, TlsConnector};
 
 use super::{Backend, DatabaseBackend, FolderBackend, Inner, Participant};
 use crate::background::{spawn_folder_tasks, spawn_tasks};
@@ -209,7 +209,8 @@ impl Assembly {
         Ok(self.launch(dependencies, branches, backend, replayed.in_doubt))
     }
 
-    /// Replays the journal, and durably records the next generation in it. Returns that generation, with the position that it registers.
+    /// Replays the journal, and durably records the next generation in it. Returns that generation, with the
+    /// position that it registers.
     async fn open_store(
         &self,
         files: &Files,
@@ -260,7 +261,8 @@ impl Assembly {
             &self.lifecycle,
         );
         let journal = Arc::new(journal);
-        // A process without a folder cannot count its starts; the random bits tell it from its peers and predecessors.
+        // A process without a folder cannot count its starts; the random bits tell it from its peers and
+        // predecessors.
         let generation = Generation::default().next(self.environment.random);
         let dependencies = self.dependencies(manager, Arc::clone(&journal) as _, generation);
         let branches = Arc::new(Branches::new(&dependencies));

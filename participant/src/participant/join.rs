@@ -15,8 +15,8 @@ use crate::error::Refusal;
 use crate::{Bytes, JoinError};
 
 impl Participant {
-    /// Runs one operation of an interactive transaction, and holds its effects until the coordinator requests the vote, or until the
-    /// deadline. Services use it through [`JoinLayer`](crate::JoinLayer).
+    /// Runs one operation of an interactive transaction, and holds its effects until the coordinator requests
+    /// the vote, or until the deadline. Services use it through [`JoinLayer`](crate::JoinLayer).
     ///
     /// # Errors
     ///
@@ -25,7 +25,8 @@ impl Participant {
         self.join_call(context, None, operation).await
     }
 
-    /// As [`join`](Self::join). `earlier` is what the operation's call has joined so far, if the call has a number.
+    /// As [`join`](Self::join). `earlier` is what the operation's call has joined so far, if the call has a
+    /// number.
     pub(crate) async fn join_call(
         &self,
         context: &Context,
@@ -84,7 +85,8 @@ impl Participant {
         let (sender, answer) = oneshot::channel();
         let input = BranchInput::Join(request);
         {
-            // The step may poll the resource manager, whose timers and sockets must outlive the caller's runtime.
+            // The step may poll the resource manager, whose timers and sockets must outlive the caller's
+            // runtime.
             let _runtime = inner.lifecycle.runtime().enter();
             inner
                 .branches
@@ -116,8 +118,8 @@ impl Participant {
         self.inner.options.joined_for_at_most
     }
 
-    /// Takes the transaction's context and the call's number out of the headers of a call, and counts invalid ones. None if the call
-    /// belongs to no transaction.
+    /// Takes the transaction's context and the call's number out of the headers of a call, and counts invalid
+    /// ones. None if the call belongs to no transaction.
     pub(crate) fn take_context(
         &self,
         headers: &mut HeaderMap,

@@ -11,19 +11,21 @@ use crate::coordinator_client::{Inquirer, Registrar, SharedRegistrar};
 use crate::lifecycle::spawn_supervised;
 
 impl Participant {
-    /// The second half of [`start`](Self::start): restores the holds of every prepared branch, then accepts traffic. Recovery
-    /// runs once. It continues if its caller is cancelled, and further calls wait for its result.
+    /// The second half of [`start`](Self::start): restores the holds of every prepared branch, then accepts
+    /// traffic. Recovery runs once. It continues if its caller is cancelled, and further calls wait for its
+    /// result.
     ///
     /// # Errors
     ///
-    /// [`StartError::ResourceManagerBehind`], [`StartError::ResourceManagerHoldsClosed`] or [`StartError::Table`], and
-    /// [`StartError::Stopped`] if the participant stopped meanwhile. No message was answered. If several callers wait, one gets the cause,
-    /// and the others get `Stopped`.
+    /// [`StartError::ResourceManagerBehind`], [`StartError::ResourceManagerHoldsClosed`] or
+    /// [`StartError::Table`], and [`StartError::Stopped`] if the participant stopped meanwhile. No message
+    /// was answered. If several callers wait, one gets the cause, and the others get `Stopped`.
     pub async fn recover(&self) -> Result<(), StartError> {
         self.begin_recovery();
         let inner = &self.inner;
         let mut recovered = inner.recovered.subscribe();
-        // Both are cancel-safe. Recovery is checked first, so that a participant that has recovered and then stopped returns `Ok`.
+        // Both are cancel-safe. Recovery is checked first, so that a participant that has recovered and then
+        // stopped returns `Ok`.
         let reason = tokio::select! {
             biased;
             _ = recovered.wait_for(|recovered| *recovered) => return Ok(()),

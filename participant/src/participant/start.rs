@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use unanimo_journal::RealDisk;
-use unanimo_proto::transport::{SystemClock, TcpConnector};
 use unanimo_table::{PackedTable, SledOptions, SledTable, Table, WriteBackTable};
+use unanimo_transport::{SystemClock, TcpConnector};
 
 use super::Participant;
 use super::assemble::{Environment, Files, Storage, assemble};
@@ -18,14 +18,15 @@ use crate::shared_journal::SharedJournal;
 use crate::{DiskExecutor, ParticipantOptions, Parts, ResourceManager, StartError, StartOptions};
 
 impl Participant {
-    /// Starts with the real disk, sled and TCP. On return the holds of all prepared branches are restored, and messages are
-    /// answered. Branches whose holds cannot be restored are [listed](Self::stuck_branches).
+    /// Starts with the real disk, sled and TCP. On return the holds of all prepared branches are restored,
+    /// and messages are answered. Branches whose holds cannot be restored are [listed](Self::stuck_branches).
     ///
-    /// Waits for the resource manager while it is unavailable, but not for the coordinators: registration, and inquiries about
-    /// branches in doubt, run in the background. New transactions are refused with a retry hint until the registration is
-    /// confirmed.
+    /// Waits for the resource manager while it is unavailable, but not for the coordinators: registration,
+    /// and inquiries about branches in doubt, run in the background. New transactions are refused with a
+    /// retry hint until the registration is confirmed.
     ///
-    /// Dropping the future cancels the start. The data folder is released soon after, so the caller may retry.
+    /// Dropping the future cancels the start. The data folder is released soon after, so the caller may
+    /// retry.
     ///
     /// # Errors
     ///
@@ -104,8 +105,8 @@ impl Participant {
             });
             let (disk, opened) = opened.await?;
             let backing = Arc::new(opened.table);
-            // Finished branches are written to a memtable first, because the journal restores those that a crash loses. Keys arrive in
-            // order, so they pack well.
+            // Finished branches are written to a memtable first, because the journal restores those that a
+            // crash loses. Keys arrive in order, so they pack well.
             let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::clone(&backing) as _)));
             let table = Arc::new(table);
             writer.spawn().map_err(|source| StartError::Data {

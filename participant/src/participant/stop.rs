@@ -13,27 +13,29 @@ use crate::blocking::run_blocking;
 use crate::lifecycle::supervise;
 
 impl Participant {
-    /// Resolves when the participant has stopped, with the reason. Unless that is [`StopReason::Shutdown`], the process should
-    /// exit with an error, to alert an operator.
+    /// Resolves when the participant has stopped, with the reason. Unless that is [`StopReason::Shutdown`],
+    /// the process should exit with an error, to alert an operator.
     pub fn stopped(&self) -> impl Future<Output = StopReason> + Send + 'static {
         let lifecycle = Arc::clone(&self.inner.lifecycle);
         async move { lifecycle.stopped().await }
     }
 
     /// Refuses new transactions, and waits until the branches in flight have their decisions, for
-    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Without a drain, branches would stay in doubt here, and
-    /// other members would wait for them. The server has to continue serving meanwhile. [`shutdown`](Self::shutdown) drains first.
+    /// [`shutdown_patience`](crate::ParticipantOptions::shutdown_patience) at most. Without a drain, branches
+    /// would stay in doubt here, and other members would wait for them. The server has to continue serving
+    /// meanwhile. [`shutdown`](Self::shutdown) drains first.
     pub async fn drain(&self) {
         self.inner
             .drain(Instant::now() + self.inner.options.shutdown_patience)
             .await;
     }
 
-    /// The shutdown signal for an application that runs its own server, with the participant's [`service`](Self::service) among its gRPC
-    /// services. When `signal` resolves or the participant fails, the returned future shuts the participant down, and then resolves.
+    /// The shutdown signal for an application that runs its own server, with the participant's
+    /// [`service`](Self::service) among its gRPC services. When `signal` resolves or the participant fails,
+    /// the returned future shuts the participant down, and then resolves.
     ///
-    /// A server waits for its connections to close, and coordinators keep theirs open until the participant has stopped. So the server's
-    /// shutdown never finishes unless the participant shuts down too.
+    /// A server waits for its connections to close, and coordinators keep theirs open until the participant
+    /// has stopped. So the server's shutdown never finishes unless the participant shuts down too.
     ///
     /// ```no_run
     /// # async fn serve(participant: unanimo_participant::Participant) -> Result<(), tonic::transport::Error> {
@@ -59,9 +61,10 @@ impl Participant {
         }
     }
 
-    /// Stops gracefully: [drains](Self::drain), aborts joined work that has not voted, waits for running calls with a timeout, and makes
-    /// everything durable. The next start resumes unfinished branches. Returns when the participant has stopped; further calls have no
-    /// effect. The data folder is released once every clone, and every server with its [`service`](Self::service), has been dropped.
+    /// Stops gracefully: [drains](Self::drain), aborts joined work that has not voted, waits for running
+    /// calls with a timeout, and makes everything durable. The next start resumes unfinished branches.
+    /// Returns when the participant has stopped; further calls have no effect. The data folder is released
+    /// once every clone, and every server with its [`service`](Self::service), has been dropped.
     ///
     /// A server with the participant's service has to continue serving until this has returned: see
     /// [`shutdown_after`](Self::shutdown_after).
@@ -87,7 +90,8 @@ impl Participant {
     }
 }
 
-/// Drop guard of the shutdown's task: stops the participant and releases the callers, even after a panic or the end of the task's runtime.
+/// Drop guard of the shutdown's task: stops the participant and releases the callers, even after a panic or
+/// the end of the task's runtime.
 struct ShutdownGuard(Arc<Inner>);
 
 impl Drop for ShutdownGuard {
@@ -135,8 +139,8 @@ impl Inner {
     async fn end(&self) {
         let shutdown_timeout = self.options.shutdown_patience;
         self.drain(Instant::now() + shutdown_timeout).await;
-        // Joined work is not in the journal, so no later start would abort it, and a resource manager that outlives the participant would
-        // keep that work's locks.
+        // Joined work is not in the journal, so no later start would abort it, and a resource manager that
+        // outlives the participant would keep that work's locks.
         if self.lifecycle.check_running().is_ok() {
             self.branches.abort_joined();
         }

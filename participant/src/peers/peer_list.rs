@@ -4,9 +4,10 @@ use unanimo_core::Generation;
 
 use crate::database::LocalHealth;
 
-/// The addresses of the other processes. A live process is unlisted from the loss of its database connection until its next heartbeat. So
-/// the list counts as complete only after some seconds in which the database had no outage and no process left. The list is also incomplete
-/// while processes share an address, because a call reaches only one of them.
+/// The addresses of the other processes. A live process is unlisted from the loss of its database connection
+/// until its next heartbeat. So the list counts as complete only after some seconds in which the database had
+/// no outage and no process left. The list is also incomplete while processes share an address, because a
+/// call reaches only one of them.
 #[derive(Default)]
 pub(super) struct PeerList {
     addresses: Vec<String>,

@@ -25,21 +25,21 @@ pub enum Settlement {
 /// The answer of a resource manager to `prepare`, `extend` and `vote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Preparation {
-    /// All resources that the transaction needs are held. As the answer to `vote`, it means that the transaction can be committed with this
-    /// redo even after a restart.
+    /// All resources that the transaction needs are held. As the answer to `vote`, it means that the
+    /// transaction can be committed with this redo even after a restart.
     Yes {
-        /// The data that later calls for the transaction need, in a format that only the resource manager reads. Each Yes replaces it. The
-        /// redo of `vote` is written to the journal before the Yes is sent.
+        /// The data that later calls for the transaction need, in a format that only the resource manager
+        /// reads. Each Yes replaces it. The redo of `vote` is written to the journal before the Yes is sent.
         redo: Bytes,
     },
-    /// The operation only read, and holds nothing. The branch takes no part in phase two, and does not receive the decision.
-    /// Until the decision other transactions may change the data that was read.
+    /// The operation only read, and holds nothing. The branch takes no part in phase two, and does not
+    /// receive the decision. Until the decision other transactions may change the data that was read.
     ReadOnly,
-    /// The operation is refused, and holds nothing. After a No to `extend` or `vote` the holds of earlier calls are released by
-    /// [`ResourceManager::abort`].
+    /// The operation is refused, and holds nothing. After a No to `extend` or `vote` the holds of earlier
+    /// calls are released by [`ResourceManager::abort`].
     No {
-        /// The reason for the initiator, such as "insufficient funds". Truncated after 1 KiB. The prefix "busy:" means that a
-        /// retry may succeed.
+        /// The reason for the initiator, such as "insufficient funds". Truncated after 1 KiB. The prefix
+        /// "busy:" means that a retry may succeed.
         reason: String,
     },
 }
@@ -49,8 +49,8 @@ pub enum Preparation {
 pub enum Durable {
     /// The effects are on disk.
     Already,
-    /// The effects are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one forced write for many commits.
-    /// The initiators do not wait for it.
+    /// The effects are on disk once the next [`ResourceManager::sync`] has returned: group commit, with one
+    /// forced write for many commits. The initiators do not wait for it.
     AfterSync,
 }
 
@@ -73,47 +73,54 @@ pub enum LockHolder {
 /// interactive    prepare ──► extend, extend, … ► vote ──► commit or abort
 /// ```
 ///
-/// `prepare` is called once for a transaction, `vote` if the transaction then holds something, and finally either `commit` or `abort`.
-/// Calls for one transaction never overlap; calls for different transactions do. An interactive transaction may bring several operations:
-/// the first goes to `prepare`, and each later one to `extend`, or to `prepare` again if all earlier operations only read. Its `vote` comes
-/// when the application commits, and `abort` may come before. After a restart `restore` comes first, for every prepared and unfinished
-/// transaction, before [`Participant::start`](crate::Participant::start) returns and before any other call.
+/// `prepare` is called once for a transaction, `vote` if the transaction then holds something, and finally
+/// either `commit` or `abort`. Calls for one transaction never overlap; calls for different transactions do.
+/// An interactive transaction may bring several operations: the first goes to `prepare`, and each later one
+/// to `extend`, or to `prepare` again if all earlier operations only read. Its `vote` comes when the
+/// application commits, and `abort` may come before. After a restart `restore` comes first, for every
+/// prepared and unfinished transaction, before [`Participant::start`](crate::Participant::start) returns and
+/// before any other call.
 ///
-/// A crash before the Yes of `vote` loses the transaction. So `prepare` and `extend` may leave their work in memory, or in an open
-/// transaction of a database, and `vote` makes it durable.
+/// A crash before the Yes of `vote` loses the transaction. So `prepare` and `extend` may leave their work in
+/// memory, or in an open transaction of a database, and `vote` makes it durable.
 ///
-/// `commit`, `sync`, `abort`, `restore` and [`settle`](Self::settle), which follows a decision that an operator has applied, are retried
-/// after [`ResourceError::Unavailable`] and after a panic, with backoff. Because a promise cannot be given up, the retries have no limit,
-/// except for panics of `restore`. They are also called again after a crash between their return and the journal record of the result, so
-/// they have to be idempotent. When the participant stops, it drops a running call at its next await, which has the effect of a crash.
+/// `commit`, `sync`, `abort`, `restore` and [`settle`](Self::settle), which follows a decision that an
+/// operator has applied, are retried after [`ResourceError::Unavailable`] and after a panic, with backoff.
+/// Because a promise cannot be given up, the retries have no limit, except for panics of `restore`. They are
+/// also called again after a crash between their return and the journal record of the result, so they have to
+/// be idempotent. When the participant stops, it drops a running call at its next await, which has the effect
+/// of a crash.
 ///
 /// # Waiting for locks
 ///
-/// `prepare`, `extend` and `vote` have to return within a bounded time. A call that waits for the locks of another transaction needs a
-/// timeout, for example half a second, and then answers `No`. Two transactions may deadlock across two services, where no database detects
-/// it.
+/// `prepare`, `extend` and `vote` have to return within a bounded time. A call that waits for the locks of
+/// another transaction needs a timeout, for example half a second, and then answers `No`. Two transactions
+/// may deadlock across two services, where no database detects it.
 ///
-/// The participant does not cancel such a call, even when its transaction is aborted or its deadline has passed: work that the call has
-/// begun on another thread or in a database would continue, and take its holds after `abort` had released them. So `abort` is called when
-/// the call has returned. Until then the transaction keeps everything that it holds here, and the coordinator's Abort is not acknowledged.
+/// The participant does not cancel such a call, even when its transaction is aborted or its deadline has
+/// passed: work that the call has begun on another thread or in a database would continue, and take its holds
+/// after `abort` had released them. So `abort` is called when the call has returned. Until then the
+/// transaction keeps everything that it holds here, and the coordinator's Abort is not acknowledged.
 ///
 /// # Threads
 ///
-/// A call starts inline, on the task that reads the message, because a call that answers from memory costs less than a new
-/// task. A call that waits continues in a task of its own. Never block the thread until another transaction ends: the message
-/// that ends it may be queued behind the one that started the call. Await, or block in `tokio::task::spawn_blocking`, as
-/// everywhere in asynchronous code. With [`calls_at_once`](crate::ParticipantOptions::calls_at_once) switched off every call
-/// has its own task.
+/// A call starts inline, on the task that reads the message, because a call that answers from memory costs
+/// less than a new task. A call that waits continues in a task of its own. Never block the thread until
+/// another transaction ends: the message that ends it may be queued behind the one that started the call.
+/// Await, or block in `tokio::task::spawn_blocking`, as everywhere in asynchronous code. With
+/// [`calls_at_once`](crate::ParticipantOptions::calls_at_once) switched off every call has its own task.
 ///
 /// # A promise that cannot be kept
 ///
-/// An operator may end a prepared transaction by hand, or change the data that a promise depends on. Then `commit` returns
+/// An operator may end a prepared transaction by hand, or change the data that a promise depends on. Then
+/// `commit` returns
 /// [`ResourceError::promise_lost`]: the participant sets this branch aside, raises an alarm, and serves all other branches. The decision is
-/// not acknowledged until it is applied, or until an operator confirms that it is: [`stuck_branches`](crate::Participant::stuck_branches)
-/// lists such branches, and `docs/operations/runbook.md` has the procedure.
+/// not acknowledged until it is applied, or until an operator confirms that it is:
+/// [`stuck_branches`](crate::Participant::stuck_branches) lists such branches, and
+/// `docs/operations/runbook.md` has the procedure.
 ///
-/// [`ResourceError::failed`] means that the storage is broken, and the participant stops (R10). If the failed call was for a branch
-/// recovered from an earlier start, the next start sets that branch aside.
+/// [`ResourceError::failed`] means that the storage is broken, and the participant stops (R10). If the failed
+/// call was for a branch recovered from an earlier start, the next start sets that branch aside.
 ///
 /// # PostgreSQL: `PREPARE TRANSACTION`
 ///
@@ -139,17 +146,18 @@ pub enum LockHolder {
 /// - **`commit` and `abort` need connections of their own**, a few that `prepare` never uses. With one pool
 ///   the calls of `prepare` that wait for locks take all connections, and none is left for the commits that
 ///   would release the locks.
-/// - An interactive transaction keeps its connection from the first operation to `vote`. The pool bounds how many are open, and
-///   `prepare` needs a timeout for the wait.
+/// - An interactive transaction keeps its connection from the first operation to `vote`. The pool bounds how
+///   many are open, and `prepare` needs a timeout for the wait.
 /// - **Before the participant starts**, terminate the connections of the service's earlier process, and wait
 ///   until they are gone: give them an `application_name`, and call `pg_terminate_backend(pid, timeout)` for
 ///   those that `pg_stat_activity` lists under it. The server may still run a `PREPARE TRANSACTION` of a
-///   process that is dead; that transaction would be missing from the result of `prepared`, and keep its locks forever.
+///   process that is dead; that transaction would be missing from the result of `prepared`, and keep its
+///   locks forever.
 /// - `synchronous_commit` must not be `off`: `commit` promises durability.
 /// - `lock_timeout` has to be set: without it the server waits forever for the locks of a prepared
 ///   transaction. Its error 55P03 (`lock_not_available`) is a `No`, after `ROLLBACK`. So are 40P01 and 40001.
-/// - Only the database user who prepared a transaction, or a superuser, may finish it (42501). If users are rotated, `SET ROLE` to
-///   a permanent role.
+/// - Only the database user who prepared a transaction, or a superuser, may finish it (42501). If users are
+///   rotated, `SET ROLE` to a permanent role.
 ///
 /// A refused connection is [`ResourceError::Unavailable`].
 ///
@@ -157,9 +165,10 @@ pub enum LockHolder {
 ///
 /// The crate `unanimo-mariadb` does all of this around a service's SQL, or uses reservations instead of XA.
 ///
-/// The XID's global part is the transaction's id, its branch qualifier the participant's name, at most 64 bytes each:
-/// `XA START 'id','participant'`. XA statements belong to one connection until `XA PREPARE`, and in practice until that connection is
-/// closed: before that, any other connection gets error 1397 (`XAER_NOTA`) for `XA COMMIT` and `XA ROLLBACK`.
+/// The XID's global part is the transaction's id, its branch qualifier the participant's name, at most 64
+/// bytes each: `XA START 'id','participant'`. XA statements belong to one connection until `XA PREPARE`, and
+/// in practice until that connection is closed: before that, any other connection gets error 1397
+/// (`XAER_NOTA`) for `XA COMMIT` and `XA ROLLBACK`.
 ///
 /// | Call | What it does |
 /// |---|---|
@@ -171,37 +180,42 @@ pub enum LockHolder {
 /// | `restore` | nothing. |
 /// | `prepared` | `XA RECOVER`, which lists the whole server: the branches whose qualifier is this participant's name. |
 ///
-/// - **Never give a connection back to a pool between `XA PREPARE` and the end of its branch.** A pool may reset it
-///   (`COM_RESET_CONNECTION`); after that `XA COMMIT` elsewhere answers OK, nothing is committed, and the rows stay locked until the
-///   server restarts. Keep the connection for the branch, or close it.
-/// - `commit` and `abort` need connections of their own, as with PostgreSQL. Terminate the earlier process's connections before the
-///   participant starts (`KILL`, and wait until they have left the process list).
-/// - A row that is only locked (`FOR UPDATE`) is free after a crash of the server: a promise has to *change* each row on which it is based.
-/// - `innodb_flush_log_at_trx_commit` and `sync_binlog` must be 1. `innodb_lock_wait_timeout` is 50 seconds unless it is set; its
-///   error 1205 is a `No`, after `XA END` and `XA ROLLBACK`, and so are 1213 and 1020.
+/// - **Never give a connection back to a pool between `XA PREPARE` and the end of its branch.** A pool may
+///   reset it (`COM_RESET_CONNECTION`); after that `XA COMMIT` elsewhere answers OK, nothing is committed,
+///   and the rows stay locked until the server restarts. Keep the connection for the branch, or close it.
+/// - `commit` and `abort` need connections of their own, as with PostgreSQL. Terminate the earlier process's
+///   connections before the participant starts (`KILL`, and wait until they have left the process list).
+/// - A row that is only locked (`FOR UPDATE`) is free after a crash of the server: a promise has to *change*
+///   each row on which it is based.
+/// - `innodb_flush_log_at_trx_commit` and `sync_binlog` must be 1. `innodb_lock_wait_timeout` is 50 seconds
+///   unless it is set; its error 1205 is a `No`, after `XA END` and `XA ROLLBACK`, and so are 1213 and 1020.
 ///
 /// With either database a crash may come after the server has prepared and before the participant has its
-/// record. In that case no Yes was sent. [`prepared`](Self::prepared) finds the transaction at the next start, and the participant aborts
-/// it after registering. **Without `prepared` the transaction keeps its locks forever.**
+/// record. In that case no Yes was sent. [`prepared`](Self::prepared) finds the transaction at the next
+/// start, and the participant aborts it after registering. **Without `prepared` the transaction keeps its
+/// locks forever.**
 pub trait ResourceManager: Send + Sync + 'static {
-    /// Executes the operation without committing it: checks it, takes locks or holds, and returns whether it can be committed. Other
-    /// transactions must not see its effects yet. It has to return within a bounded time: see [above](Self#waiting-for-locks).
+    /// Executes the operation without committing it: checks it, takes locks or holds, and returns whether it
+    /// can be committed. Other transactions must not see its effects yet. It has to return within a bounded
+    /// time: see [above](Self#waiting-for-locks).
     ///
     /// # Errors
     ///
     /// After `Unavailable`, or a panic, [`abort`](Self::abort) is called and the branch votes No. With a
-    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot transaction after `Unavailable` until
-    /// the voting deadline, and calls `abort` before each retry.
+    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot
+    /// transaction after `Unavailable` until the voting deadline, and calls `abort` before each retry.
     fn prepare(
         &self,
         transaction: TransactionId,
         operation: Bytes,
     ) -> impl Future<Output = Result<Preparation, ResourceError>> + Send;
 
-    /// Adds an operation to an interactive transaction that holds something already, like [`prepare`](Self::prepare). Yes returns a redo
-    /// for everything that the transaction does here, which replaces the previous one; ReadOnly leaves the previous one unchanged. After No
-    /// [`abort`](Self::abort) is called with the previous redo, and the whole transaction can only be aborted. It has to return within a
-    /// bounded time, too: two transactions that wait for each other's locks would otherwise deadlock.
+    /// Adds an operation to an interactive transaction that holds something already, like
+    /// [`prepare`](Self::prepare). Yes returns a redo for everything that the transaction does here, which
+    /// replaces the previous one; ReadOnly leaves the previous one unchanged. After No [`abort`](Self::abort)
+    /// is called with the previous redo, and the whole transaction can only be aborted. It has to return
+    /// within a bounded time, too: two transactions that wait for each other's locks would otherwise
+    /// deadlock.
     ///
     /// The default implementation allows one operation for each transaction.
     ///
@@ -220,16 +234,19 @@ pub trait ResourceManager: Send + Sync + 'static {
         }))
     }
 
-    /// Makes everything that the transaction holds here durable until its decision, across restarts. This is the last call that may refuse.
-    /// It is called once for each transaction with holds, with the redo of the last Yes to [`prepare`](Self::prepare) or
-    /// [`extend`](Self::extend): directly after `prepare` if the transaction is one-shot, and when the application commits if it is
-    /// interactive. It has to return within a bounded time, too.
+    /// Makes everything that the transaction holds here durable until its decision, across restarts. This is
+    /// the last call that may refuse. It is called once for each transaction with holds, with the redo of the
+    /// last Yes to [`prepare`](Self::prepare) or [`extend`](Self::extend): directly after `prepare` if the
+    /// transaction is one-shot, and when the application commits if it is interactive. It has to return
+    /// within a bounded time, too.
     ///
-    /// Yes returns the redo that is recorded and passed to `commit`, `abort` and `restore`. ReadOnly means that the transaction has changed
-    /// nothing, and holds nothing. After No [`abort`](Self::abort) is called with the previous redo.
+    /// Yes returns the redo that is recorded and passed to `commit`, `abort` and `restore`. ReadOnly means
+    /// that the transaction has changed nothing, and holds nothing. After No [`abort`](Self::abort) is called
+    /// with the previous redo.
     ///
-    /// The default implementation returns Yes with the same redo, which is right if `prepare` and `extend` leave nothing to do. An adapter
-    /// for a database prepares the database's transaction here. A resource manager that wraps another one has to forward this call.
+    /// The default implementation returns Yes with the same redo, which is right if `prepare` and `extend`
+    /// leave nothing to do. An adapter for a database prepares the database's transaction here. A resource
+    /// manager that wraps another one has to forward this call.
     ///
     /// # Errors
     ///
@@ -243,11 +260,13 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Preparation::Yes { redo }))
     }
 
-    /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are durable. It is idempotent, even
-    /// across a restart: a repeated call changes nothing, and returns the same result.
+    /// Applies the effects, and returns whether they are on disk. Releases the holds once the effects are
+    /// durable. It is idempotent, even across a restart: a repeated call changes nothing, and returns the
+    /// same result.
     ///
-    /// The initiator waits for this call, and may read right after it, so the effects are visible when it returns. To share a forced write
-    /// among commits without delaying their initiators, return [`Durable::AfterSync`].
+    /// The initiator waits for this call, and may read right after it, so the effects are visible when it
+    /// returns. To share a forced write among commits without delaying their initiators, return
+    /// [`Durable::AfterSync`].
     ///
     /// # Errors
     ///
@@ -258,14 +277,16 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Bytes,
     ) -> impl Future<Output = Result<Durable, ResourceError>> + Send;
 
-    /// Makes durable the effects of all earlier [`commit`](Self::commit) calls that returned [`Durable::AfterSync`], including repeated
-    /// calls that found nothing left to do. Called a few tenths of a second after a commit
-    /// ([`sync_after`](crate::ParticipantOptions::sync_after)), or sooner if the batch is full.
+    /// Makes durable the effects of all earlier [`commit`](Self::commit) calls that returned
+    /// [`Durable::AfterSync`], including repeated calls that found nothing left to do. Called a few tenths of
+    /// a second after a commit ([`sync_after`](crate::ParticipantOptions::sync_after)), or sooner if the
+    /// batch is full.
     ///
-    /// After a crash before `sync` has returned, the transactions are in doubt again: [`restore`](Self::restore) is called for them, and
-    /// `commit` once more, in any order. So until `sync` returns, no other transaction may be promised anything that depends on that order.
-    /// A service that replaces a value, or takes a lock, releases its hold here and not in `commit`. A service that adds to a balance must
-    /// not let the added amount be spent before that.
+    /// After a crash before `sync` has returned, the transactions are in doubt again:
+    /// [`restore`](Self::restore) is called for them, and `commit` once more, in any order. So until `sync`
+    /// returns, no other transaction may be promised anything that depends on that order. A service that
+    /// replaces a value, or takes a lock, releases its hold here and not in `commit`. A service that adds to
+    /// a balance must not let the added amount be spent before that.
     ///
     /// # Errors
     ///
@@ -275,8 +296,9 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Err(ResourceError::failed(missing)))
     }
 
-    /// Releases everything that is held for the transaction. Returns `Ok` even if nothing is held. The redo is absent if no call for the
-    /// transaction has returned Yes, or if after a restart only [`prepared`](Self::prepared) lists the transaction.
+    /// Releases everything that is held for the transaction. Returns `Ok` even if nothing is held. The redo
+    /// is absent if no call for the transaction has returned Yes, or if after a restart only
+    /// [`prepared`](Self::prepared) lists the transaction.
     ///
     /// # Errors
     ///
@@ -287,30 +309,34 @@ pub trait ResourceManager: Send + Sync + 'static {
         redo: Option<Bytes>,
     ) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
-    /// Reacquires the holds of a promise after a restart, without checking whether the promise could still be made. If the effects have
-    /// happened already, because a crash came between a `commit` and its record, there is nothing to hold: `commit` will be called again.
-    /// Calls come in the order of the promises. Because aborts are not forced to disk (R4), a promise that was aborted just before a crash
-    /// may be restored along with a newer promise for the same data.
+    /// Reacquires the holds of a promise after a restart, without checking whether the promise could still be
+    /// made. If the effects have happened already, because a crash came between a `commit` and its record,
+    /// there is nothing to hold: `commit` will be called again. Calls come in the order of the promises.
+    /// Because aborts are not forced to disk (R4), a promise that was aborted just before a crash may be
+    /// restored along with a newer promise for the same data.
     ///
     /// # Errors
     ///
     /// Retried after `Unavailable`; until it succeeds the participant accepts no traffic. `Failed`, and
     /// repeated panics, stop the participant. If the next start fails too, the branch is [set
-    /// aside](Self#a-promise-that-cannot-be-kept), and `restore` is retried for it while other branches are served.
+    /// aside](Self#a-promise-that-cannot-be-kept), and `restore` is retried for it while other branches are
+    /// served.
     fn restore(
         &self,
         transaction: TransactionId,
         redo: Bytes,
     ) -> impl Future<Output = Result<(), ResourceError>> + Send;
 
-    /// Transactions that the resource manager itself keeps prepared across a restart. A listed transaction that has no promise in the
-    /// participant's journal is aborted, once the cluster has confirmed that the journal is complete. Before that the journal may be
-    /// missing or old, and other members may have committed. The participant also calls this method when a `commit` or `abort` has
-    /// [failed](ResourceError::Failed): a transaction that is missing from the list was ended outside the participant.
+    /// Transactions that the resource manager itself keeps prepared across a restart. A listed transaction
+    /// that has no promise in the participant's journal is aborted, once the cluster has confirmed that the
+    /// journal is complete. Before that the journal may be missing or old, and other members may have
+    /// committed. The participant also calls this method when a `commit` or `abort` has
+    /// [failed](ResourceError::Failed): a transaction that is missing from the list was ended outside the
+    /// participant.
     ///
-    /// **An adapter for a database needs this.** Only a resource manager whose holds are in memory has nothing to list, and can leave this
-    /// out. The participant warns if the method is missing and a Yes has an empty redo, which means that the resource manager keeps the
-    /// promise itself.
+    /// **An adapter for a database needs this.** Only a resource manager whose holds are in memory has
+    /// nothing to list, and can leave this out. The participant warns if the method is missing and a Yes has
+    /// an empty redo, which means that the resource manager keeps the promise itself.
     ///
     /// # Errors
     ///
@@ -322,13 +348,15 @@ pub trait ResourceManager: Send + Sync + 'static {
         })
     }
 
-    /// Receives committed transactions for which no call will follow, even after a restart: the cluster refuses any copy of the
-    /// participant's data that lacks these commits. A resource manager that stores a mark for each commit, to detect duplicates, can delete
-    /// these marks. Called about every [30 times `retry_pause_max`](crate::ParticipantOptions::retry_pause_max), or soon after the commits
-    /// if the journal is shared. No other call waits for it.
+    /// Receives committed transactions for which no call will follow, even after a restart: the cluster
+    /// refuses any copy of the participant's data that lacks these commits. A resource manager that stores a
+    /// mark for each commit, to detect duplicates, can delete these marks. Called about every [30 times
+    /// `retry_pause_max`](crate::ParticipantOptions::retry_pause_max), or soon after the commits if the
+    /// journal is shared. No other call waits for it.
     ///
-    /// Transactions that end just before a crash or a shutdown are left out. So at the first call after a restart, delete all marks from
-    /// earlier runs, except those of transactions that were passed to [`restore`](Self::restore).
+    /// Transactions that end just before a crash or a shutdown are left out. So at the first call after a
+    /// restart, delete all marks from earlier runs, except those of transactions that were passed to
+    /// [`restore`](Self::restore).
     ///
     /// # Errors
     ///
@@ -341,11 +369,13 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    /// Durably removes the remains of a promise whose decision an operator has [applied by hand](crate::Participant::settle_branch), so
-    /// that [`prepared`](Self::prepared) does not list it. It must not apply the decision again. Returns `Ok` even if nothing is left. A
-    /// resource manager that wraps another one has to forward this call.
+    /// Durably removes the remains of a promise whose decision an operator has [applied by
+    /// hand](crate::Participant::settle_branch), so that [`prepared`](Self::prepared) does not list it. It
+    /// must not apply the decision again. Returns `Ok` even if nothing is left. A resource manager that wraps
+    /// another one has to forward this call.
     ///
-    /// The default implementation does nothing, which is right if the operator's changes end the promise, too.
+    /// The default implementation does nothing, which is right if the operator's changes end the promise,
+    /// too.
     ///
     /// # Errors
     ///
@@ -359,8 +389,9 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(()))
     }
 
-    /// The holders of the locks that block the running `prepare`, `extend` or `vote` of a transaction. Called only for `unanimo why`,
-    /// concurrently with the running call. A resource manager that wraps another one has to forward this call.
+    /// The holders of the locks that block the running `prepare`, `extend` or `vote` of a transaction. Called
+    /// only for `unanimo why`, concurrently with the running call. A resource manager that wraps another one
+    /// has to forward this call.
     ///
     /// The default implementation reports no holder.
     ///
@@ -375,33 +406,39 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Ok(Vec::new()))
     }
 
-    /// The table that binds the database of this resource manager to a data folder, so that a start on a wrong database is refused,
-    /// and a Yes is repeated only if its promise is still there. Adapters for databases have one. A resource manager that wraps an adapter
-    /// has to forward this call and [`prepared`](Self::prepared), or the start is [refused](crate::StartError::NotForwarded).
+    /// The table that binds the database of this resource manager to a data folder, so that a start on a
+    /// wrong database is refused, and a Yes is repeated only if its promise is still there. Adapters for
+    /// databases have one. A resource manager that wraps an adapter has to forward this call and
+    /// [`prepared`](Self::prepared), or the start is [refused](crate::StartError::NotForwarded).
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
         None
     }
 
-    /// The journal that the participant's processes share in the database of this resource manager, for a participant without a data folder
-    /// ([`ParticipantOptions::without_folder`](crate::ParticipantOptions::without_folder)). Adapters for databases have one; a resource
-    /// manager that wraps another one has to forward this call. A participant with a data folder starts only if this is `None`.
+    /// The journal that the participant's processes share in the database of this resource manager, for a
+    /// participant without a data folder
+    /// ([`ParticipantOptions::without_folder`](crate::ParticipantOptions::without_folder)). Adapters for
+    /// databases have one; a resource manager that wraps another one has to forward this call. A participant
+    /// with a data folder starts only if this is `None`.
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         None
     }
 }
 
 thread_local! {
-    /// Set by the default implementation of [`ResourceManager::prepared`], to show that its empty list is meaningless.
+    /// Set by the default implementation of [`ResourceManager::prepared`], to show that its empty list is
+    /// meaningless.
     static USED_DEFAULT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The transactions that the resource manager keeps prepared; `None` if it does not implement [`ResourceManager::prepared`].
+/// The transactions that the resource manager keeps prepared; `None` if it does not implement
+/// [`ResourceManager::prepared`].
 pub(super) async fn list_prepared(
     manager: &impl ResourceManager,
 ) -> Result<Option<Vec<TransactionId>>, ResourceError> {
     let mut listing = pin!(manager.prepared());
     poll_fn(|context| {
-        // Reset at each poll, because the task may move between threads, and other calls may set the flag between polls.
+        // Reset at each poll, because the task may move between threads, and other calls may set the flag
+        // between polls.
         USED_DEFAULT.set(false);
         let listed = listing.as_mut().poll(context);
         let is_own = !USED_DEFAULT.take();

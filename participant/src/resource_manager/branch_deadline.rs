@@ -1,8 +1,9 @@
 //! Deadline propagation from a branch to the connection queue of a database adapter.
 //!
-//! Under overload a queue grows until its waiters time out. If they could wait past their transactions' deadlines, every connection would
-//! serve an aborted transaction, and no transaction would commit. The deadline is task-local, so that it passes through a service's
-//! wrappers of the resource manager, unless they spawn a task.
+//! Under overload a queue grows until its waiters time out. If they could wait past their transactions'
+//! deadlines, every connection would serve an aborted transaction, and no transaction would commit. The
+//! deadline is task-local, so that it passes through a service's wrappers of the resource manager, unless
+//! they spawn a task.
 
 use std::time::Duration;
 
@@ -20,8 +21,9 @@ pub(crate) fn with_branch_deadline<F: Future>(
     BRANCH_DEADLINE.scope(deadline, call)
 }
 
-/// The deadline of an operation's wait for a connection. The wait gets half of the operation's timeout, or half of its branch's
-/// remaining time if that is less. Without the other half, each operation under overload would time out just after it got its connection.
+/// The deadline of an operation's wait for a connection. The wait gets half of the operation's timeout, or
+/// half of its branch's remaining time if that is less. Without the other half, each operation under overload
+/// would time out just after it got its connection.
 pub fn queue_deadline(deadline: Instant, operation_timeout: Duration) -> Instant {
     let begun = deadline - operation_timeout;
     let branch_deadline = BRANCH_DEADLINE.try_get().ok().flatten().unwrap_or(deadline);

@@ -1,5 +1,5 @@
-//! Calls to the resource manager for a branch. A decision is retried until the resource manager applies it or an operator settles the
-//! branch.
+//! Calls to the resource manager for a branch. A decision is retried until the resource manager applies it or
+//! an operator settles the branch.
 
 mod lock_holders;
 
@@ -19,7 +19,8 @@ use crate::lifecycle::Lifecycle;
 use crate::resource_error::{LostPromise, OtherHolder};
 use crate::{Durable, Preparation, ResourceError, Settlement};
 
-/// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel running calls by dropping them.
+/// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel
+/// running calls by dropping them.
 pub(crate) struct ResourceCalls {
     manager: Arc<dyn AnyResourceManager>,
     supervisor: Arc<CallSupervisor>,
@@ -27,8 +28,8 @@ pub(crate) struct ResourceCalls {
     stuck: Arc<StuckBranches>,
     lifecycle: Arc<Lifecycle>,
     redo_bytes: usize,
-    /// Whether to warn that the resource manager does not implement [`prepared`](crate::ResourceManager::prepared). Reset by the first
-    /// warning.
+    /// Whether to warn that the resource manager does not implement
+    /// [`prepared`](crate::ResourceManager::prepared). Reset by the first warning.
     lacks_prepared: AtomicBool,
 }
 
@@ -40,11 +41,12 @@ enum Interruption {
     Settled,
 }
 
-/// The result of one call of `prepare`. With a shared journal, another process may have promised the branch unless the result is
-/// `Conclusive`.
+/// The result of one call of `prepare`. With a shared journal, another process may have promised the branch
+/// unless the result is `Conclusive`.
 pub(crate) enum PrepareAttempt {
     Conclusive(Resolution),
-    /// A No that may have come before the resource manager's check for such a promise, as in an exhausted pool or after a panic.
+    /// A No that may have come before the resource manager's check for such a promise, as in an exhausted
+    /// pool or after a panic.
     UncheckedNo {
         reason: String,
     },
@@ -139,7 +141,8 @@ impl ResourceCalls {
         Some(PrepareAttempt::Conclusive(resolution))
     }
 
-    /// Calls `extend`. After a No the caller aborts the whole branch. None if the participant stops, which leaves the result unknown.
+    /// Calls `extend`. After a No the caller aborts the whole branch. None if the participant stops, which
+    /// leaves the result unknown.
     pub(crate) async fn extend(
         &self,
         transaction: TransactionId,
@@ -171,7 +174,8 @@ impl ResourceCalls {
         })
     }
 
-    /// Calls `vote` for a branch that has holds. None if the participant stops, which leaves the result unknown.
+    /// Calls `vote` for a branch that has holds. None if the participant stops, which leaves the result
+    /// unknown.
     pub(crate) async fn vote(&self, transaction: TransactionId, held: Bytes) -> Option<Resolution> {
         let redo = held.clone();
         let call = async { self.manager.vote(transaction, redo).await };
@@ -206,14 +210,16 @@ impl ResourceCalls {
         )
     }
 
-    /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied the decision.
+    /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied the
+    /// decision.
     pub(crate) async fn commit(&self, transaction: TransactionId, redo: &Bytes) -> Option<Durable> {
         let call = || self.manager.commit(transaction, redo.clone());
         let committed = self.apply_decision(transaction, StuckCall::Commit, Some(redo), call);
         committed.await.ok()
     }
 
-    /// As [`commit`](Self::commit). If the promise is lost, `explain` completes the error that the operator sees.
+    /// As [`commit`](Self::commit). If the promise is lost, `explain` completes the error that the operator
+    /// sees.
     pub(crate) async fn commit_explained<F: Future<Output = String> + Send>(
         &self,
         transaction: TransactionId,
@@ -243,7 +249,8 @@ impl ResourceCalls {
             .await
     }
 
-    /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied the decision.
+    /// Calls `abort` until it succeeds. None if the participant stops, or if an operator has applied the
+    /// decision.
     pub(crate) async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Option<()> {
         self.try_abort(transaction, redo).await.ok()
     }
@@ -278,7 +285,8 @@ impl ResourceCalls {
             .await
     }
 
-    /// The transactions that the resource manager has prepared, if it lists them. None if the participant stops.
+    /// The transactions that the resource manager has prepared, if it lists them. None if the participant
+    /// stops.
     pub(crate) async fn prepared(&self) -> Option<Option<Vec<TransactionId>>> {
         let listed = self
             .supervisor
@@ -288,8 +296,8 @@ impl ResourceCalls {
         Some(listed)
     }
 
-    /// Applies a decision. Retries after a temporary failure, waits for an operator if the promise is lost, and stops the participant after
-    /// a storage failure (R10).
+    /// Applies a decision. Retries after a temporary failure, waits for an operator if the promise is lost,
+    /// and stops the participant after a storage failure (R10).
     async fn apply_decision<'a, T>(
         &'a self,
         transaction: TransactionId,
@@ -371,8 +379,8 @@ impl ResourceCalls {
         }
     }
 
-    /// Whether the resource manager persists this prepared transaction itself (the redo is empty) but no longer lists it. If so, the
-    /// failure concerns only this branch, not the whole storage.
+    /// Whether the resource manager persists this prepared transaction itself (the redo is empty) but no
+    /// longer lists it. If so, the failure concerns only this branch, not the whole storage.
     async fn has_lost_promise(&self, transaction: TransactionId, redo: Option<&Bytes>) -> bool {
         if !redo.is_some_and(Bytes::is_empty) {
             return false;
@@ -406,8 +414,8 @@ impl ResourceCalls {
         }
     }
 
-    /// Makes one attempt to apply a decision, at shutdown. Returns whether the decision is durably applied; none if the
-    /// resource manager has failed and must not be called again (R10).
+    /// Makes one attempt to apply a decision, at shutdown. Returns whether the decision is durably applied;
+    /// none if the resource manager has failed and must not be called again (R10).
     pub(crate) async fn try_once(
         &self,
         transaction: TransactionId,

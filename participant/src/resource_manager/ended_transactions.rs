@@ -1,7 +1,8 @@
 //! Committed transactions that the resource manager may forget.
 //!
-//! A transaction may be forgotten only once the cluster knows a journal position past its Committed record. Until then the cluster would
-//! accept an older copy of the journal that has only the Prepared record, and the commit would be repeated.
+//! A transaction may be forgotten only once the cluster knows a journal position past its Committed record.
+//! Until then the cluster would accept an older copy of the journal that has only the Prepared record, and
+//! the commit would be repeated.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,8 +13,8 @@ use unanimo_core::TransactionId;
 /// Maximum number of transactions in one call.
 const MAX_BATCH: usize = 1024;
 
-/// Maximum length of the queue: 16 MiB. Transactions that do not fit are not queued; the resource manager forgets them after its next
-/// start.
+/// Maximum length of the queue: 16 MiB. Transactions that do not fit are not queued; the resource manager
+/// forgets them after its next start.
 const MAX_QUEUED: usize = 1024 * MAX_BATCH;
 
 #[derive(Default)]
@@ -50,8 +51,8 @@ impl EndedTransactions {
         QueuePosition(queue.taken + queue.transactions.len())
     }
 
-    /// Marks the transactions up to this position as confirmed, which means that the cluster refuses any copy of the journal that lacks one
-    /// of their Committed records.
+    /// Marks the transactions up to this position as confirmed, which means that the cluster refuses any copy
+    /// of the journal that lacks one of their Committed records.
     pub(crate) fn confirm(&self, up_to: QueuePosition) {
         let mut queue = self.lock();
         queue.confirmed = queue.confirmed.max(up_to.0.saturating_sub(queue.taken));

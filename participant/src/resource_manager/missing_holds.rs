@@ -1,10 +1,11 @@
-//! Holds that a start has yet to restore, and whether the fault lies with the storage or with individual branches.
+//! Holds that a start has yet to restore, and whether the fault lies with the storage or with individual
+//! branches.
 
 use bytes::Bytes;
 use unanimo_core::TransactionId;
 
-/// Number of consecutive failed rounds after which a start continues without the missing holds. With backoff, that many rounds take a few
-/// seconds.
+/// Number of consecutive failed rounds after which a start continues without the missing holds. With backoff,
+/// that many rounds take a few seconds.
 const MAX_FAILED_ROUNDS: u32 = 10;
 
 /// Prepared branches of earlier generations whose holds are not restored yet, in journal order.

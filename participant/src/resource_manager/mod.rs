@@ -1,4 +1,5 @@
-//! The trait that a service implements, and the calls to it: retries, group commit, and branches that cannot be finished.
+//! The trait that a service implements, and the calls to it: retries, group commit, and branches that cannot
+//! be finished.
 
 mod any_resource_manager;
 mod api;

@@ -27,7 +27,8 @@ pub(crate) struct PendingSync {
 }
 
 impl PendingSync {
-    /// The linger ends at half of `in_flight` at the latest, because pending commits occupy slots and could keep new branches out.
+    /// The linger ends at half of `in_flight` at the latest, because pending commits occupy slots and could
+    /// keep new branches out.
     pub(crate) fn new(in_flight: usize) -> Self {
         Self {
             commits: Mutex::default(),
@@ -61,7 +62,8 @@ impl PendingSync {
         self.wait_for_count(self.full_batch).await;
     }
 
-    /// Takes the lock that serializes calls of `sync`. The caller holds it until it has stepped the state machines of the synced branches.
+    /// Takes the lock that serializes calls of `sync`. The caller holds it until it has stepped the state
+    /// machines of the synced branches.
     pub(crate) async fn begin_sync(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.syncing.lock().await
     }

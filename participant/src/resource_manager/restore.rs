@@ -1,9 +1,10 @@
 //! Restores the holds of prepared branches, before any traffic (R3).
 //!
-//! The participant cannot tell a storage outage from a hold that can never be restored, unless the resource manager reports a lost promise.
-//! Without that report, the participant admits new operations despite a branch's missing holds only if `restore` has failed for that branch
-//! at two starts, and has succeeded for another branch. While no branch can be restored, operations of new transactions are refused: they
-//! could take held resources.
+//! The participant cannot tell a storage outage from a hold that can never be restored, unless the resource
+//! manager reports a lost promise. Without that report, the participant admits new operations despite a
+//! branch's missing holds only if `restore` has failed for that branch at two starts, and has succeeded for
+//! another branch. While no branch can be restored, operations of new transactions are refused: they could
+//! take held resources.
 
 use std::sync::Arc;
 
@@ -18,7 +19,8 @@ use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCal
 use super::supervisor::{BoxError, CallFailure, CallSupervisor, error_text};
 use crate::lifecycle::Lifecycle;
 
-/// How many panics of `restore` one start retries; a further panic counts as a failure. With backoff, these retries take a few seconds.
+/// How many panics of `restore` one start retries; a further panic counts as a failure. With backoff, these
+/// retries take a few seconds.
 const MAX_PANICS: u32 = 10;
 
 /// The remedy if no hold can be restored.
@@ -51,8 +53,8 @@ impl HoldRestorer {
         }
     }
 
-    /// Restores all holds. A storage failure stops the participant, unless `restore` of the same branch has already made an earlier start
-    /// fail. None if the participant stops.
+    /// Restores all holds. A storage failure stops the participant, unless `restore` of the same branch has
+    /// already made an earlier start fail. None if the participant stops.
     pub(crate) async fn restore_all(&self, promises: &[RecoveredBranch]) -> Option<()> {
         let mut missing = self.missing_holds.lock().await;
         let (mut new, mut panics) = (Vec::new(), 0);
@@ -117,7 +119,8 @@ impl HoldRestorer {
         Ok(())
     }
 
-    /// Stops the participant because of branches that fail for the first time, and records them for the next start.
+    /// Stops the participant because of branches that fail for the first time, and records them for the next
+    /// start.
     async fn fail_start(&self, mut failures: Vec<(TransactionId, BoxError)>) -> Option<()> {
         let noted = failures.iter().map(|(transaction, failure)| {
             let error = error_text(&**failure);
@@ -128,8 +131,9 @@ impl HoldRestorer {
         self.supervisor.fail_stop(failures.swap_remove(0).1)
     }
 
-    /// Sets aside the branches whose holds are missing. If the fault may lie with the storage and not with these branches, also refuses new
-    /// operations, which could take the resources that the branches should hold.
+    /// Sets aside the branches whose holds are missing. If the fault may lie with the storage and not with
+    /// these branches, also refuses new operations, which could take the resources that the branches should
+    /// hold.
     pub(crate) async fn set_missing_aside(&self) {
         let missing = self.missing_holds.lock().await;
         for promise in &missing.promises {
@@ -147,7 +151,8 @@ impl HoldRestorer {
         }
     }
 
-    /// Retries `restore` in the background, and admits operations once they are safe. None if the participant stops.
+    /// Retries `restore` in the background, and admits operations once they are safe. None if the participant
+    /// stops.
     pub(crate) async fn keep_restoring(&self) -> Option<()> {
         let mut backoff = self.supervisor.backoff();
         loop {
@@ -216,8 +221,8 @@ impl HoldRestorer {
         }
     }
 
-    /// Marks a branch that was set aside as applied by an operator. Waits for a running `restore`, whose holds would otherwise
-    /// never be released.
+    /// Marks a branch that was set aside as applied by an operator. Waits for a running `restore`, whose
+    /// holds would otherwise never be released.
     pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<Settlement, NotSetAside> {
         let mut missing = self.missing_holds.lock().await;
         let call = self.stuck.release(transaction, Release::Settled)?;

@@ -1,7 +1,8 @@
-//! Branches that the resource manager cannot finish. They are listed for operators, and do not stop the participant.
+//! Branches that the resource manager cannot finish. They are listed for operators, and do not stop the
+//! participant.
 //!
-//! The participant never abandons a decision, and never acknowledges it before it is applied. So a stuck branch waits: some are retried,
-//! others are *set aside* until an operator releases them.
+//! The participant never abandons a decision, and never acknowledges it before it is applied. So a stuck
+//! branch waits: some are retried, others are *set aside* until an operator releases them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,15 +26,17 @@ const ALARM_AFTER: Duration = Duration::from_secs(10);
 const REMEDY: &str = "make the branch's data match the decision by hand, then run `unanimo settle`; \
                       docs/operations/runbook.md, \"Branches changed by hand\", has the procedure";
 
-/// The remedy for a branch whose holds are missing. Operators can release the branch only once its decision is known.
+/// The remedy for a branch whose holds are missing. Operators can release the branch only once its decision
+/// is known.
 const RESTORE_REMEDY: &str = "fix the cause of the error; the participant retries `restore`, at the latest when \
                               it receives the decision";
 
-/// Prefix that marks a recorded failure as one of `restore`; failures without it come from a commit or an abort. The branch table stores
-/// this text, so it must never change.
+/// Prefix that marks a recorded failure as one of `restore`; failures without it come from a commit or an
+/// abort. The branch table stores this text, so it must never change.
 pub(crate) const RESTORE_FAILED: &str = "its holds could not be restored: ";
 
-/// A branch that the resource manager cannot finish. The coordinators redeliver the decision until it is acknowledged.
+/// A branch that the resource manager cannot finish. The coordinators redeliver the decision until it is
+/// acknowledged.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StuckBranch {
@@ -45,9 +48,10 @@ pub struct StuckBranch {
     pub error: String,
     /// Time since this process detected the failure.
     pub since: Duration,
-    /// Whether the branch's commit or abort is retried only on [request](crate::Participant::retry_branch), or once its holds are restored.
-    /// Otherwise the participant keeps retrying. Always true for [`StuckCall::Restore`], although the participant retries that call itself,
-    /// at the latest when it receives the decision.
+    /// Whether the branch's commit or abort is retried only on [request](crate::Participant::retry_branch),
+    /// or once its holds are restored. Otherwise the participant keeps retrying. Always true for
+    /// [`StuckCall::Restore`], although the participant retries that call itself, at the latest when it
+    /// receives the decision.
     pub set_aside: bool,
 }
 
@@ -94,8 +98,8 @@ pub enum SettleError {
     /// There is nothing to settle.
     #[error(transparent)]
     NotSetAside(#[from] NotSetAside),
-    /// The participant has stopped, and it is unknown whether the settlement was recorded. If the next start sets the branch aside again,
-    /// settle it again.
+    /// The participant has stopped, and it is unknown whether the settlement was recorded. If the next start
+    /// sets the branch aside again, settle it again.
     #[error(
         "the participant has stopped; settle the branch after the next start if it is still set aside: {0}"
     )]
@@ -105,11 +109,13 @@ pub enum SettleError {
 /// The stuck branches of one participant.
 pub(crate) struct StuckBranches {
     participant: ParticipantId,
-    /// Prepared branches of earlier generations. If one of them stops the participant, the next start sets it aside.
+    /// Prepared branches of earlier generations. If one of them stops the participant, the next start sets it
+    /// aside.
     recovered: BTreeSet<TransactionId>,
     /// Branches whose `restore` stopped an earlier start.
     failed_restore_before: BTreeSet<TransactionId>,
-    /// Branches whose commit or abort stopped an earlier generation, with the error. A retry may stop the current generation, too.
+    /// Branches whose commit or abort stopped an earlier generation, with the error. A retry may stop the
+    /// current generation, too.
     previous_errors: BTreeMap<TransactionId, String>,
     branches: Mutex<BTreeMap<TransactionId, StuckState>>,
     /// Number of stuck branches, readable without the lock.
@@ -252,7 +258,8 @@ impl StuckBranches {
             .is_some_and(|stuck| stuck.is_unrestored)
     }
 
-    /// Records that the holds of the branch are restored. If it was set aside because they were missing, its commit or abort is retried.
+    /// Records that the holds of the branch are restored. If it was set aside because they were missing, its
+    /// commit or abort is retried.
     pub(crate) fn record_restore(&self, transaction: TransactionId) {
         let mut branches = self.lock();
         let Some(stuck) = branches.get_mut(&transaction) else {

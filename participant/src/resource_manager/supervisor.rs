@@ -1,4 +1,5 @@
-//! Failure handling for all calls of the resource manager: errors, panics, retries with backoff, and fail-stop (R10).
+//! Failure handling for all calls of the resource manager: errors, panics, retries with backoff, and
+//! fail-stop (R10).
 
 use std::error::Error;
 use std::panic::AssertUnwindSafe;
@@ -85,7 +86,8 @@ impl CallSupervisor {
         }
     }
 
-    /// Retries a call until it succeeds or the participant stops. Its failures are logged without a transaction id.
+    /// Retries a call until it succeeds or the participant stops. Its failures are logged without a
+    /// transaction id.
     pub(crate) async fn retry_until_done<'a, T>(
         &'a self,
         what: &'static str,
@@ -139,7 +141,8 @@ impl CallSupervisor {
         self.wait(self.next_delay(backoff)).await
     }
 
-    /// Records failures of branches from earlier generations, so that each branch stops the participant once, and not at every start.
+    /// Records failures of branches from earlier generations, so that each branch stops the participant once,
+    /// and not at every start.
     pub(super) async fn record_failures(&self, failures: Vec<(TransactionId, String)>) {
         let Some((store, disk_executor)) = self.store.clone() else {
             return;
@@ -153,7 +156,8 @@ impl CallSupervisor {
         }
     }
 
-    /// Removes the record of a resolved failure, so that the branch's next failure counts as its first, and stops the start.
+    /// Removes the record of a resolved failure, so that the branch's next failure counts as its first, and
+    /// stops the start.
     pub(super) async fn remove_failure(&self, transaction: TransactionId) {
         let Some((store, disk_executor)) = self.store.clone() else {
             return;
@@ -172,7 +176,8 @@ impl CallSupervisor {
         }
     }
 
-    /// Converts a failure into the reason for a No. After a storage failure, stops the participant and returns None.
+    /// Converts a failure into the reason for a No. After a storage failure, stops the participant and
+    /// returns None.
     pub(crate) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
         match failure {
             // The same operation may succeed later.
@@ -189,7 +194,8 @@ impl CallSupervisor {
         None
     }
 
-    /// Makes one call. A panic of the resource manager counts as an error of this call, and does not affect other transactions.
+    /// Makes one call. A panic of the resource manager counts as an error of this call, and does not affect
+    /// other transactions.
     pub(crate) async fn attempt<T>(
         &self,
         transaction: impl std::fmt::Display,

@@ -7,13 +7,13 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Extensions, Request, Response, Status, Streaming};
 use unanimo_core::ParticipantId;
 use unanimo_core::access::{Call, Principal, Role};
-use unanimo_proto::exchange::{Answers, MAX_PENDING, Participants, Responder, answer_later};
 use unanimo_proto::forbidden;
 use unanimo_proto::identity::check_coordinator;
-use unanimo_proto::transport::{MAX_MESSAGE_BYTES, Peer, PlainTextRefused};
 use unanimo_proto::v1;
 use unanimo_proto::v1::participant_server::{self, ParticipantServer};
 use unanimo_trace::TraceContext;
+use unanimo_transport::exchange::{Answers, MAX_PENDING, Participants, Responder, answer_later};
+use unanimo_transport::{MAX_MESSAGE_BYTES, Peer, PlainTextRefused};
 
 use super::handlers::{Applier, EndpointHandlers};
 use crate::Participant;
@@ -25,9 +25,9 @@ pub struct Endpoint {
 }
 
 impl Participant {
-    /// The gRPC service, with Unanimo's message limits, for an application that runs its own server. Stop that server with
-    /// [`shutdown_after`](Self::shutdown_after). [`serve`](Self::serve) runs the server instead, and [`serve_with`](Self::serve_with) adds
-    /// the application's own methods.
+    /// The gRPC service, with Unanimo's message limits, for an application that runs its own server. Stop
+    /// that server with [`shutdown_after`](Self::shutdown_after). [`serve`](Self::serve) runs the server
+    /// instead, and [`serve_with`](Self::serve_with) adds the application's own methods.
     pub fn service(&self) -> ParticipantServer<Endpoint> {
         ParticipantServer::new(self.endpoint())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -53,7 +53,8 @@ impl Participant {
 #[derive(Clone, Copy)]
 pub(super) enum AllowedCallers {
     Nodes,
-    /// Nodes, and other processes of this participant, which forward the messages of coordinators and query each other's branches.
+    /// Nodes, and other processes of this participant, which forward the messages of coordinators and query
+    /// each other's branches.
     NodesAndProcesses,
 }
 
@@ -71,8 +72,8 @@ impl Endpoint {
         })
     }
 
-    /// Refuses unauthorized callers. Also refuses a cluster that formed anew under the same name, because that cluster has no record of
-    /// this participant's branches (R11).
+    /// Refuses unauthorized callers. Also refuses a cluster that formed anew under the same name, because
+    /// that cluster has no record of this participant's branches (R11).
     fn check<M>(&self, request: &Request<M>, callers: AllowedCallers) -> Result<(), Status> {
         self.check_peer(request.extensions(), callers)?;
         self.check_identity(request.metadata())
@@ -90,7 +91,8 @@ impl Endpoint {
     }
 }
 
-/// Refuses callers on other machines. The start checks only the advertised address, and the service may listen on more than that.
+/// Refuses callers on other machines. The start checks only the advertised address, and the service may
+/// listen on more than that.
 fn check_plain_text_caller(extensions: &Extensions, is_allowed: bool) -> Result<(), Status> {
     let of_own_server = || extensions.get().and_then(TcpConnectInfo::remote_addr);
     let remote = Peer::of(extensions)
@@ -179,7 +181,8 @@ impl participant_server::Participant for Endpoint {
         // A Prepare may wait for a lock that is released only by a Commit behind it in the stream.
         let max_pending = handlers.options.in_flight.max(MAX_PENDING);
         let answer = move |call, responder: Responder<Participants>| {
-            // The participant may have adopted the identity of a restored cluster since the lost cluster opened this stream.
+            // The participant may have adopted the identity of a restored cluster since the lost cluster
+            // opened this stream.
             if handlers.identity.known() != checked_as
                 && let Err(refusal) = endpoint.check_identity(&metadata)
             {

@@ -8,9 +8,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 use unanimo_core::{BranchInput, Operation, ParticipantId, PrepareRequest, TransactionId};
-use unanimo_proto::exchange::{Participants, Responder};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::Clock;
 use unanimo_proto::v1;
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall,
@@ -18,6 +16,8 @@ use unanimo_proto::{
     reason_of, refusal, transaction_from_wire,
 };
 use unanimo_trace::{Span, TraceContext};
+use unanimo_transport::Clock;
+use unanimo_transport::exchange::{Participants, Responder};
 
 use crate::ParticipantOptions;
 use crate::branch::{Acknowledgement, MessageRouter, ReplyHandle, Requester, Waiter};
@@ -27,8 +27,8 @@ use crate::metrics::{self, Metrics};
 use crate::resource_manager::StuckCall;
 use crate::write_probe::WriteProbe;
 
-/// The handlers of the [`Endpoint`](crate::Endpoint): they parse a call, pass it to its branch, and reply with the result. A caller's
-/// disconnect does not cancel the branch's work.
+/// The handlers of the [`Endpoint`](crate::Endpoint): they parse a call, pass it to its branch, and reply
+/// with the result. A caller's disconnect does not cancel the branch's work.
 pub(crate) struct EndpointHandlers {
     pub(crate) options: Arc<ParticipantOptions>,
     /// Whether callers need a certificate.
@@ -60,8 +60,8 @@ impl Applier {
     }
 }
 
-/// Reply handle for a call on a stream. Every branch needs two (vote and acknowledgement), so a handle is kept small and has no task of its
-/// own.
+/// Reply handle for a call on a stream. Every branch needs two (vote and acknowledgement), so a handle is
+/// kept small and has no task of its own.
 struct StreamReply<A> {
     /// The span of the call, which ends with the reply.
     _span: Span,
@@ -324,7 +324,8 @@ impl EndpointHandlers {
         );
     }
 
-    /// Counts a refusal. An error without an `ErrorReason` is not counted, because the branch continues and its caller retries.
+    /// Counts a refusal. An error without an `ErrorReason` is not counted, because the branch continues and
+    /// its caller retries.
     fn count_refusal<A>(&self, call: metrics::Call, result: Result<A, Status>) -> Result<A, Status> {
         if let Some(reason) = result.as_ref().err().and_then(reason_of) {
             self.metrics.count_refusal(call, reason);
@@ -339,7 +340,8 @@ impl EndpointHandlers {
         Ok(self.lifecycle.admit()?)
     }
 
-    /// Refuses a Prepare that exceeds the request limits (R14). A coordinator with the same limits never sends one.
+    /// Refuses a Prepare that exceeds the request limits (R14). A coordinator with the same limits never
+    /// sends one.
     fn check_limits(&self, message: &PrepareMessage) -> Result<(), Status> {
         let limits = &self.options.request;
         let over = |what: &str, found: usize, limit: usize| {

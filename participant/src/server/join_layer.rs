@@ -23,14 +23,16 @@ use crate::{Bytes, JoinError, Participant, ParticipantId, TransactionId};
 
 /// Tower layer that lets the methods of a gRPC or HTTP service take part in interactive transactions.
 ///
-/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the request. The reply's metadata
-/// reports the state of the branch, even if the reply is an error. A call without a context passes unchanged. If the context is malformed,
-/// expired or from another cluster, the layer counts the call and refuses it before the method runs, with a gRPC or HTTP error.
+/// It reads the transaction's context from the metadata of a call, and puts an [`Enlistment`] into the
+/// request. The reply's metadata reports the state of the branch, even if the reply is an error. A call
+/// without a context passes unchanged. If the context is malformed, expired or from another cluster, the
+/// layer counts the call and refuses it before the method runs, with a gRPC or HTTP error.
 ///
-/// The layer takes the context out of the request. So a service to which the method forwards its headers is called outside the transaction,
-/// and cannot join it without the client's knowledge.
+/// The layer takes the context out of the request. So a service to which the method forwards its headers is
+/// called outside the transaction, and cannot join it without the client's knowledge.
 ///
-/// If a proxy repeats a call, the method runs again, but only one of the runs can join: the others get [`JoinError::Repeated`].
+/// If a proxy repeats a call, the method runs again, but only one of the runs can join: the others get
+/// [`JoinError::Repeated`].
 ///
 /// ```
 /// use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
@@ -139,8 +141,8 @@ where
 
 /// Writes the branch reports into a reply: those of the call's `work`, or `untouched` if there is none.
 ///
-/// The method may return the reply of another service. Its reports of work in this transaction stay, because the client would otherwise
-/// commit without that participant.
+/// The method may return the reply of another service. Its reports of work in this transaction stay, because
+/// the client would otherwise commit without that participant.
 fn add_reports(headers: &mut HeaderMap, untouched: BranchReport, work: Vec<BranchReport>) {
     let is_work = |report: &BranchReport| {
         (&report.cluster, report.transaction) == (&untouched.cluster, untouched.transaction)
@@ -167,8 +169,8 @@ fn begin_span(headers: &HeaderMap, transaction: TransactionId) -> Span {
     Span::answering(caller, "join", &[("transaction", &transaction)])
 }
 
-/// The enlistment of a call in an interactive transaction, through which a method passes its operations. [`JoinLayer`] puts it
-/// into the extensions of the request. Clones belong to the same call.
+/// The enlistment of a call in an interactive transaction, through which a method passes its operations.
+/// [`JoinLayer`] puts it into the extensions of the request. Clones belong to the same call.
 #[derive(Clone)]
 pub struct Enlistment {
     participant: Participant,
@@ -258,12 +260,13 @@ impl Enlistment {
         &self.call.context
     }
 
-    /// Passes an operation to the resource manager, and holds its effects for the transaction. Await it before the gRPC method returns,
-    /// because the reply's metadata reports the operation's result.
+    /// Passes an operation to the resource manager, and holds its effects for the transaction. Await it
+    /// before the gRPC method returns, because the reply's metadata reports the operation's result.
     ///
     /// # Errors
     ///
-    /// [`JoinError`], which shows whether the transaction is unchanged. It converts into a status for the caller.
+    /// [`JoinError`], which shows whether the transaction is unchanged. It converts into a status for the
+    /// caller.
     pub async fn join(&self, operation: Bytes) -> Result<(), JoinError> {
         let participant = &self.participant;
         let (context, earlier) = match self.begin_operation() {
@@ -308,8 +311,8 @@ impl Enlistment {
         Ok((context, self.call.work(branch.operations)))
     }
 
-    /// Refuses further operations. Returns the reports of the branches, and how long their work is held if that is shorter than the
-    /// transaction's remaining time.
+    /// Refuses further operations. Returns the reports of the branches, and how long their work is held if
+    /// that is shorter than the transaction's remaining time.
     fn close(&self) -> (Vec<BranchReport>, Option<Duration>) {
         let mut progress = self.lock();
         progress.closed = true;

@@ -21,9 +21,9 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 use tower::{Layer, Service};
-use unanimo_proto::transport::{Acceptor, Connection, Keepalive, PlainText, Socket};
 use unanimo_proto::v1::participant_server::ParticipantServer;
-use unanimo_proto::with_reflection;
+use unanimo_transport::with_reflection;
+use unanimo_transport::{Acceptor, Connection, Keepalive, PlainText, Socket};
 
 use super::grpc::AllowedCallers;
 use crate::lifecycle::{Lifecycle, ParticipantState, spawn_supervised};
@@ -39,9 +39,10 @@ impl Participant {
     /// their own. When `shutdown` resolves, the participant is [shut down](Self::shutdown), and the server
     /// answers pending calls meanwhile.
     ///
-    /// The limit for connections is three quarters of the process's file descriptors (`ulimit -n`). A connection past the limit, or silent
-    /// for its first ten seconds, is closed. If the participant has [credentials](crate::ParticipantOptions::with_credentials), a
-    /// connection without TLS, such as that of a health check, ends after ten seconds.
+    /// The limit for connections is three quarters of the process's file descriptors (`ulimit -n`). A
+    /// connection past the limit, or silent for its first ten seconds, is closed. If the participant has
+    /// [credentials](crate::ParticipantOptions::with_credentials), a connection without TLS, such as that of
+    /// a health check, ends after ten seconds.
     ///
     /// # Errors
     ///
@@ -51,19 +52,21 @@ impl Participant {
         listener: TcpListener,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), ServeError> {
-        // With credentials, a plain-text connection can call only health and reflection here, and must not use up the connection limit that
-        // coordinators need.
+        // With credentials, a plain-text connection can call only health and reflection here, and must not
+        // use up the connection limit that coordinators need.
         let acceptor = Acceptor::new(listener).with_plain_text(PlainText::Refused);
         let incoming = acceptor.incoming_with(self.credentials().cloned());
         self.serve_incoming(incoming, shutdown).await
     }
 
-    /// [`serve`](Self::serve) with the service's own methods. If the service and the participant both have a method, such as that of gRPC
-    /// health, the service's method takes precedence. A stream that its caller keeps open outlives this call, and keeps the data folder
-    /// locked: end such streams when the participant has [stopped](Self::stopped).
+    /// [`serve`](Self::serve) with the service's own methods. If the service and the participant both have a
+    /// method, such as that of gRPC health, the service's method takes precedence. A stream that its caller
+    /// keeps open outlives this call, and keeps the data folder locked: end such streams when the participant
+    /// has [stopped](Self::stopped).
     ///
-    /// The server pings every caller each second, and closes the connection after another second without a reply. Serve callers on slow
-    /// links, and those that do not poll their connection between calls, from a server of your own.
+    /// The server pings every caller each second, and closes the connection after another second without a
+    /// reply. Serve callers on slow links, and those that do not poll their connection between calls, from a
+    /// server of your own.
     ///
     /// ```no_run
     /// # use tonic_health::pb::health_server::{Health, HealthServer};
@@ -89,11 +92,13 @@ impl Participant {
             .await
     }
 
-    /// The connections of this listener, with TLS if the participant has [credentials](crate::ParticipantOptions::with_credentials), for an
-    /// application that runs its own server.
+    /// The connections of this listener, with TLS if the participant has
+    /// [credentials](crate::ParticipantOptions::with_credentials), for an application that runs its own
+    /// server.
     ///
-    /// With TLS other programs may still connect in plain text, and call the service's own methods. [`Peer::of`](crate::Peer::of) gives a
-    /// method the role and the address of its caller; `Request::remote_addr` returns `None` on these connections.
+    /// With TLS other programs may still connect in plain text, and call the service's own methods.
+    /// [`Peer::of`](crate::Peer::of) gives a method the role and the address of its caller;
+    /// `Request::remote_addr` returns `None` on these connections.
     pub fn incoming(
         &self,
         listener: TcpListener,
@@ -149,8 +154,8 @@ impl Participant {
         };
         let closed = match ended {
             Some(ended) => ended,
-            // The server answers pending calls while the participant stops. After that it does not wait for a peer that keeps its
-            // connection open, such as a health watcher.
+            // The server answers pending calls while the participant stops. After that it does not wait for a
+            // peer that keeps its connection open, such as a health watcher.
             None => tokio::select! {
                 closed = &mut server => closed,
                 () = self.stop_and_linger(calls) => Ok(()),
@@ -163,15 +168,17 @@ impl Participant {
         }
     }
 
-    /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves, both for the participant's gRPC
-    /// service name and for the empty name. With a shared journal, the service name also requires that this process has registered its
-    /// address, and has sent a heartbeat within five seconds. Spawns a task that keeps the status up to date.
+    /// gRPC health for a server that the caller builds. It reports `SERVING` while this participant serves,
+    /// both for the participant's gRPC service name and for the empty name. With a shared journal, the
+    /// service name also requires that this process has registered its address, and has sent a heartbeat
+    /// within five seconds. Spawns a task that keeps the status up to date.
     pub fn health_service(&self) -> HealthServer<HealthService> {
         let reporter = HealthReporter::new();
         let service = HealthService::from_health_reporter(reporter.clone());
         let now = self.lifecycle().state().borrow().clone();
         let is_ready = *self.lifecycle().readiness().borrow();
-        // Sets the status before the first request. No other task has the reporter yet, so the future is ready immediately.
+        // Sets the status before the first request. No other task has the reporter yet, so the future is
+        // ready immediately.
         let reported = set_status(&reporter, &now, is_ready).now_or_never();
         assert!(
             reported.is_some(),
@@ -182,12 +189,13 @@ impl Participant {
         HealthServer::new(service)
     }
 
-    /// Routes each call to the application's own methods first, and otherwise to the participant's. `calls` tracks the running calls of the
-    /// application's methods.
+    /// Routes each call to the application's own methods first, and otherwise to the participant's. `calls`
+    /// tracks the running calls of the application's methods.
     fn with_own_methods(&self, routes: Routes, calls: &TaskTracker) -> Routes {
         let endpoint = self.endpoint();
-        // Checks the caller before the message is read, so that partial messages of other programs cannot exhaust the memory that
-        // coordinators' messages need. The endpoint later refuses node-only calls from other processes of this participant.
+        // Checks the caller before the message is read, so that partial messages of other programs cannot
+        // exhaust the memory that coordinators' messages need. The endpoint later refuses node-only calls
+        // from other processes of this participant.
         let check = move |request: Request<()>| {
             let checked = endpoint.check_peer(request.extensions(), AllowedCallers::NodesAndProcesses);
             checked.map(|()| request)
@@ -201,7 +209,8 @@ impl Participant {
     async fn stop_and_linger(&self, calls: TaskTracker) {
         self.shutdown().await;
         calls.close();
-        // The wait has a timeout, because a method may never end, such as a stream that its caller keeps open.
+        // The wait has a timeout, because a method may never end, such as a stream that its caller keeps
+        // open.
         let _ = timeout(self.shutdown_timeout(), calls.wait()).await;
         tokio::time::sleep(CLOSE_GRACE_PERIOD).await;
     }
@@ -257,8 +266,8 @@ async fn report(lifecycle: Arc<Lifecycle>, reporter: HealthReporter) {
     }
 }
 
-/// Ends the streams of health watchers after the final status, because the server waits for open streams. Later requests get the same
-/// status.
+/// Ends the streams of health watchers after the final status, because the server waits for open streams.
+/// Later requests get the same status.
 async fn release_watchers(mut reporter: HealthReporter) {
     for service in ["", SERVICE] {
         reporter.clear_service_status(service).await;
@@ -268,7 +277,8 @@ async fn release_watchers(mut reporter: HealthReporter) {
     }
 }
 
-/// The empty name ignores readiness, because a liveness probe must not restart all processes during an outage of their database.
+/// The empty name ignores readiness, because a liveness probe must not restart all processes during an outage
+/// of their database.
 async fn set_status(reporter: &HealthReporter, state: &ParticipantState, is_ready: bool) {
     let is_serving = matches!(state, ParticipantState::Serving);
     for (service, is_healthy) in [("", is_serving), (SERVICE, is_serving && is_ready)] {

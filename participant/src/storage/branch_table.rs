@@ -18,8 +18,8 @@ const TRANSACTION_BYTES: usize = 16;
 /// Key under which the table stores the sequence number of the last journal record that it covers.
 const COMPLETE: &[u8] = b"complete";
 
-/// Key of the bookmark. It sorts before the transactions' keys. If it sorted after them, it would share the block that every batch changes,
-/// and be rewritten with each batch.
+/// Key of the bookmark. It sorts before the transactions' keys. If it sorted after them, it would share the
+/// block that every batch changes, and be rewritten with each batch.
 const BOOKMARK: &[u8] = b"\0bookmark";
 
 /// Prefix of the keys for failures that branches caused; the transaction's key follows.
@@ -28,13 +28,14 @@ const FAILURE: &[u8] = b"\0failure/";
 /// The exclusive upper bound of the failures' keys.
 const FAILURES_END: &[u8] = b"\0failure0";
 
-/// Batch size for dropping closed branches: large enough to amortize the cost, and small enough not to stall other writes.
+/// Batch size for dropping closed branches: large enough to amortize the cost, and small enough not to stall
+/// other writes.
 const DROPPED_PER_BATCH: usize = 1024;
 
 /// Index of finished branches, so that late and repeated messages get the original answer.
 ///
-/// It has only records that are durable in the journal, and each batch names the last journal record that the table covers. So
-/// replay restores all entries that the table loses in a crash.
+/// It has only records that are durable in the journal, and each batch names the last journal record that the
+/// table covers. So replay restores all entries that the table loses in a crash.
 #[derive(Clone)]
 pub(crate) struct BranchTable {
     table: Arc<dyn Table>,
@@ -82,7 +83,8 @@ impl BranchTable {
             .map_err(StopReason::storage)
     }
 
-    /// As [`branch`](Self::branch), for recovery, where an unreadable value counts as absent because the journal still has the outcome.
+    /// As [`branch`](Self::branch), for recovery, where an unreadable value counts as absent because the
+    /// journal still has the outcome.
     pub(crate) fn finish(&self, transaction: TransactionId) -> Result<Option<Finish>, TableError> {
         let value = self.table.get(&key(transaction))?;
         let branch = value.and_then(|value| decode_finished_branch(transaction, &value).ok());
@@ -102,8 +104,8 @@ impl BranchTable {
         self.table.apply(batch)
     }
 
-    /// The position from which a start reads the journal, if one is stored. An unreadable bookmark counts as absent, because a full replay
-    /// is always correct.
+    /// The position from which a start reads the journal, if one is stored. An unreadable bookmark counts as
+    /// absent, because a full replay is always correct.
     pub(crate) fn bookmark(&self) -> Result<Option<Bookmark>, TableError> {
         let bookmark = self.table.get(BOOKMARK)?;
         Ok(bookmark.and_then(|value| decode_bookmark(&value).ok()))
@@ -139,8 +141,8 @@ impl BranchTable {
         Ok(Some(next))
     }
 
-    /// Records that the resource manager failed because of these branches, so that the next start does not fail for the same
-    /// reason.
+    /// Records that the resource manager failed because of these branches, so that the next start does not
+    /// fail for the same reason.
     pub(crate) fn put_failures(
         &self,
         failures: impl Iterator<Item = (TransactionId, String)>,

@@ -1,4 +1,5 @@
-//! The participant-wide state for the next bookmark: generation, cluster identity, registration position and watermark.
+//! The participant-wide state for the next bookmark: generation, cluster identity, registration position and
+//! watermark.
 
 use std::collections::VecDeque;
 
@@ -7,11 +8,13 @@ use unanimo_core::{Position, Record, RegistrationPosition, TransactionId};
 use unanimo_journal::Sequence;
 use unanimo_proto::storage::Bookmark;
 
-/// The participant's state as of the last outcome record (Committed or Aborted) in the branch table, and its later changes. A bookmark
-/// describes the journal up to that record, and must not contain later changes, which may not be durable.
+/// The participant's state as of the last outcome record (Committed or Aborted) in the branch table, and its
+/// later changes. A bookmark describes the journal up to that record, and must not contain later changes,
+/// which may not be durable.
 pub(crate) struct CheckpointState {
     at_last_end: JournalState,
-    /// Later states, at most one between two outcome records. So if n outcomes await the table, this queue has at most n + 1 entries.
+    /// Later states, at most one between two outcome records. So if n outcomes await the table, this queue
+    /// has at most n + 1 entries.
     since: VecDeque<(Sequence, JournalState)>,
     /// The last outcome record in the journal.
     last_end: Sequence,
@@ -40,8 +43,8 @@ impl CheckpointState {
             Record::Started { .. } | Record::Registered { .. } | Record::Closed { .. } => {
                 let mut state = self.latest();
                 state.apply(Position(sequence.get()), record);
-                // A state that is superseded before the next outcome record is never needed. Dropping it bounds the queue while no branch
-                // finishes.
+                // A state that is superseded before the next outcome record is never needed. Dropping it
+                // bounds the queue while no branch finishes.
                 if self.since.back().is_some_and(|(from, _)| *from > self.last_end) {
                     self.since.pop_back();
                 }

@@ -1,5 +1,5 @@
-//! The files of a data folder: the journal, which is the source of truth, and the branch table, an index of finished branches that
-//! replay can rebuild.
+//! The files of a data folder: the journal, which is the source of truth, and the branch table, an index of
+//! finished branches that replay can rebuild.
 
 mod branch_table;
 mod checkpoint_state;

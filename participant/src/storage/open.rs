@@ -18,8 +18,8 @@ const REPAIR: &str = "The journal cannot be rebuilt, and the cluster refuses sta
                       docs/operations/runbook.md, \"Lost or old participant data\", has the procedure. \
                       Never delete or edit the file.";
 
-/// Opens the journal, and reads the part that the branch table does not cover. Reads the whole journal if the bookmark is missing or
-/// unusable.
+/// Opens the journal, and reads the part that the branch table does not cover. Reads the whole journal if the
+/// bookmark is missing or unusable.
 pub(crate) fn open_journal(
     options: &ParticipantOptions,
     disk: &Arc<dyn Disk>,
@@ -32,7 +32,8 @@ pub(crate) fn open_journal(
     };
     if let Some(bookmark) = table.bookmark()?.filter(is_ours) {
         match open_from(options, disk, table, Some(&bookmark)) {
-            // The table has lost its last writes, or the table or the journal was replaced after the bookmark was stored.
+            // The table has lost its last writes, or the table or the journal was replaced after the bookmark
+            // was stored.
             Err(StartError::Journal(error @ OpenError::Unfamiliar { .. })) => {
                 let participant = &options.name;
                 tracing::warn!(%participant, %error, "bookmark of the branch table is unusable; reading the whole journal");
@@ -43,8 +44,8 @@ pub(crate) fn open_journal(
     open_from(options, disk, table, None)
 }
 
-/// Opens the journal and completes the branch table from it. Of the records that precede the bookmark, it reads only the Prepared records
-/// of branches that were in doubt.
+/// Opens the journal and completes the branch table from it. Of the records that precede the bookmark, it
+/// reads only the Prepared records of branches that were in doubt.
 fn open_from(
     options: &ParticipantOptions,
     disk: &Arc<dyn Disk>,
@@ -94,16 +95,17 @@ pub(crate) fn journal_options(options: &ParticipantOptions) -> Options {
     let mut journal = Options::new("participant journal");
     journal.repair = REPAIR;
     journal.segment_bytes = options.segment_bytes;
-    // The journal spans a retention window, perhaps a thousand segments, and only replay reads it. So it does not keep every
-    // segment's file open.
+    // The journal spans a retention window, perhaps a thousand segments, and only replay reads it. So it does
+    // not keep every segment's file open.
     journal.reads_back = false;
     // A record holds the redo, the members' names, and little else.
     let names = options.request.members.saturating_mul(80);
     let record = options.redo_bytes.saturating_add(names).saturating_add(4096);
     journal.max_record_bytes = u32::try_from(record).unwrap_or(u32::MAX);
-    // Half of the journal's queue has room for one record of each branch in flight, plus the tombstones that await the branch table. The
-    // other half is for records of aborted branches, which do not count as in flight; once that half is used up, new branches are refused.
-    // So a known branch never finds the queue full.
+    // Half of the journal's queue has room for one record of each branch in flight, plus the tombstones that
+    // await the branch table. The other half is for records of aborted branches, which do not count as in
+    // flight; once that half is used up, new branches are refused. So a known branch never finds the queue
+    // full.
     let tombstones = options.unremembered.saturating_mul(TOMBSTONE_BYTES);
     let needed = options
         .in_flight

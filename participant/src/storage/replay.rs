@@ -13,19 +13,21 @@ use super::branch_table::{BranchTable, FinishedBranch};
 use super::checkpoint_state::CheckpointState;
 use crate::StartError;
 
-/// Committed and Aborted records per extent of the journal. Extents are released whole, which retains a few extra kilobytes. Lower in
-/// tests, whose few branches would otherwise fit a single extent, so that no segment could be released.
+/// Committed and Aborted records per extent of the journal. Extents are released whole, which retains a few
+/// extra kilobytes. Lower in tests, whose few branches would otherwise fit a single extent, so that no
+/// segment could be released.
 const OUTCOMES_PER_EXTENT: u64 = if cfg!(test) { 8 } else { 1024 };
 
-/// Number of records that replay reads between two calls of `flush`, which writes finished branches to the table. Only prepared branches
-/// stay in memory after a flush, so memory does not grow with the journal.
+/// Number of records that replay reads between two calls of `flush`, which writes finished branches to the
+/// table. Only prepared branches stay in memory after a flush, so memory does not grow with the journal.
 const RECORDS_PER_FLUSH: usize = 1024;
 
-/// Replays the journal into the state for recovery: prepared branches in memory, and every finished branch in the branch table.
+/// Replays the journal into the state for recovery: prepared branches in memory, and every finished branch in
+/// the branch table.
 ///
-/// The table may have lost everything since its last checkpoint, or all its data. It names the last record that it covers, and replay
-/// reapplies the later records to the table. Of the records that precede the bookmark, replay reads only the Prepared records of branches
-/// that were in doubt.
+/// The table may have lost everything since its last checkpoint, or all its data. It names the last record
+/// that it covers, and replay reapplies the later records to the table. Of the records that precede the
+/// bookmark, replay reads only the Prepared records of branches that were in doubt.
 pub(crate) struct Replay<'a> {
     cluster: &'a ClusterId,
     name: &'a ParticipantId,
@@ -102,7 +104,8 @@ impl<'a> Replay<'a> {
                     self.retention.note_ended(position, *transaction);
                     self.checkpoint_state.advance(sequence);
                 }
-                // The branch counts as stored already, because it is written to the table before the replay ends.
+                // The branch counts as stored already, because it is written to the table before the replay
+                // ends.
                 self.retention.note_stored(*transaction);
             }
         }
@@ -150,7 +153,8 @@ impl<'a> Replay<'a> {
         let known = self.checkpoint_state.latest().generation;
         let (cluster, found, follows) = match record {
             Record::Started { cluster, generation } => (cluster, *generation, *generation > known),
-            // The Started record of the same generation precedes this record, unless its segment was released.
+            // The Started record of the same generation precedes this record, unless its segment was
+            // released.
             Record::Closed {
                 cluster, generation, ..
             } => (
@@ -189,10 +193,11 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Writes the finished branches to the table. Prepared branches stay in memory until replay reads their outcomes.
+    /// Writes the finished branches to the table. Prepared branches stay in memory until replay reads their
+    /// outcomes.
     fn flush(&mut self) -> Result<(), StartError> {
-        // The table may already have the outcome of a branch that was prepared up to this position, although replay has not read that
-        // record yet.
+        // The table may already have the outcome of a branch that was prepared up to this position, although
+        // replay has not read that record yet.
         let compared = Position(self.flushed.max(self.covered).get());
         for promise in self
             .recovery
@@ -208,7 +213,8 @@ impl<'a> Replay<'a> {
         for RecoveredBranch { branch, position } in self.recovery.take_finished() {
             let sequence = Sequence::new(position.0);
             match branch.phase() {
-                // These branches are in the table already, and were checked for contradictions when they were written.
+                // These branches are in the table already, and were checked for contradictions when they were
+                // written.
                 BranchPhase::Finished(_) if sequence <= self.covered => {}
                 BranchPhase::Finished(finish) => {
                     self.check_finish(branch.transaction(), finish)?;

@@ -17,12 +17,12 @@ use super::replay::ReplayResult;
 use super::table_queue::TableQueue;
 use crate::{ParticipantOptions, StartError, StopReason, TransactionId};
 
-/// A tombstone needs no fsync, but its branch stays in memory until its record is durable. So after this many tombstones a forced write
-/// follows.
+/// A tombstone needs no fsync, but its branch stays in memory until its record is durable. So after this many
+/// tombstones a forced write follows.
 const TOMBSTONES_PER_SYNC: usize = 256;
 
-/// The durable state of a participant: the journal, which is the source of truth, and the branch table, which finds a
-/// finished branch quickly.
+/// The durable state of a participant: the journal, which is the source of truth, and the branch table, which
+/// finds a finished branch quickly.
 pub(crate) struct Store {
     journal: Journal,
     /// The part of the journal that the start did not read.
@@ -84,7 +84,8 @@ impl Store {
         Ok((store, writer, replayed))
     }
 
-    /// Records the start, the first record of every generation (R11). Nothing may be sent before that record is durable.
+    /// Records the start, the first record of every generation (R11). Nothing may be sent before that record
+    /// is durable.
     pub(crate) async fn record_start(
         &self,
         options: &ParticipantOptions,
@@ -109,8 +110,8 @@ impl Store {
         Ok(())
     }
 
-    /// Records the outcome of a branch durably. The branch's state machine later writes the same record again, and replay accepts the
-    /// duplicate.
+    /// Records the outcome of a branch durably. The branch's state machine later writes the same record
+    /// again, and replay accepts the duplicate.
     pub(crate) async fn record_end(&self, end: &Record) -> Result<(), StopReason> {
         self.append_and_wait(end).await.map_err(refused_append)?;
         Ok(())
@@ -130,8 +131,8 @@ impl Store {
         Ok(sequence)
     }
 
-    /// Appends the record of a branch. Once the record is durable, [`take_recorded`](Self::take_recorded) returns the branch's transaction.
-    /// Only a failure of the journal prevents that.
+    /// Appends the record of a branch. Once the record is durable, [`take_recorded`](Self::take_recorded)
+    /// returns the branch's transaction. Only a failure of the journal prevents that.
     pub(crate) fn record(&self, transaction: TransactionId, record: &Record) -> Result<Sequence, StopReason> {
         let payload = encode_participant_record(&self.name, record);
         let confirms_early = !record.must_be_durable();
@@ -140,8 +141,9 @@ impl Store {
         let sequence = if confirms_early {
             self.journal.append_lazily(payload)
         } else {
-            // The record lingers; `end_linger` flushes a Prepared record. An outcome can wait, because the branch holds nothing and
-            // its initiator needs only the notice: the linger delays only the acknowledgement.
+            // The record lingers; `end_linger` flushes a Prepared record. An outcome can wait, because the
+            // branch holds nothing and its initiator needs only the notice: the linger delays only the
+            // acknowledgement.
             self.journal.append_lingering(payload, |_| ())
         };
         let sequence = sequence.map_err(refused_append)?;
@@ -164,7 +166,8 @@ impl Store {
         let payload = encode_participant_record(&self.name, record);
         let mut queue = self.lock();
         queue.tombstones += 1;
-        // Capped, because with a small `max_awaiting_table` the backlog would fill up before any tombstone is forced to disk.
+        // Capped, because with a small `max_awaiting_table` the backlog would fill up before any tombstone is
+        // forced to disk.
         let tombstones_per_sync = TOMBSTONES_PER_SYNC.min(self.max_awaiting_table / 2).max(1);
         let sequence = if queue.tombstones < tombstones_per_sync {
             self.journal.append_lazily(payload)
@@ -205,8 +208,8 @@ impl Store {
         self.journal.end_linger();
     }
 
-    /// Returns the limit of queued bytes above which new branches are refused, if the journal's queue exceeds it. The rest of the queue is
-    /// reserved for branches in flight.
+    /// Returns the limit of queued bytes above which new branches are refused, if the journal's queue exceeds
+    /// it. The rest of the queue is reserved for branches in flight.
     pub(crate) fn queue_limit_exceeded(&self) -> Option<usize> {
         let limit = self.max_queued_bytes;
         (self.journal.queued_bytes() > limit).then_some(limit)
@@ -245,8 +248,8 @@ impl Store {
         Ok(finished.iter().map(|branch| branch.transaction).collect())
     }
 
-    /// Stores the position from which the next start reads the journal. Call it only while no batch is being written to the table, because
-    /// the table has to cover everything up to the bookmark.
+    /// Stores the position from which the next start reads the journal. Call it only while no batch is being
+    /// written to the table, because the table has to cover everything up to the bookmark.
     fn put_bookmark(&self) -> Result<(), TableError> {
         let released = self.journal.first();
         let bookmark = self.lock().bookmark(&self.cluster, &self.name, released);
@@ -267,9 +270,10 @@ impl Store {
         self.lock().checkpoint_state.latest().identity
     }
 
-    /// Makes the watermark durable, before any record below it is forgotten (R7). Call it only after the cluster has confirmed this start.
-    /// That order puts the Registered record before the watermark's record, so the journal still determines the position for the next
-    /// registration after earlier records are released (R11).
+    /// Makes the watermark durable, before any record below it is forgotten (R7). Call it only after the
+    /// cluster has confirmed this start. That order puts the Registered record before the watermark's record,
+    /// so the journal still determines the position for the next registration after earlier records are
+    /// released (R11).
     pub(crate) async fn close_below(
         &self,
         cluster: &ClusterId,
@@ -301,8 +305,8 @@ impl Store {
         self.table.drop_below(below, from).map_err(StopReason::storage)
     }
 
-    /// Releases the journal up to the first needed record. The remaining records still name the journal's owner, include every prepared
-    /// branch, and suffice to rebuild a lost table, except for closed branches.
+    /// Releases the journal up to the first needed record. The remaining records still name the journal's
+    /// owner, include every prepared branch, and suffice to rebuild a lost table, except for closed branches.
     pub(crate) fn release_closed(&self) {
         let Some(closed) = self.closed() else {
             return;
@@ -373,7 +377,8 @@ impl Store {
     }
 }
 
-/// The stop reason for a refused append. A call of the resource manager may outlast the shutdown, and its result is then not recorded.
+/// The stop reason for a refused append. A call of the resource manager may outlast the shutdown, and its
+/// result is then not recorded.
 fn refused_append(error: AppendError) -> StopReason {
     match error {
         AppendError::Closed { .. } => StopReason::Shutdown,

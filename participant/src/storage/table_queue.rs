@@ -10,7 +10,8 @@ use unanimo_proto::storage::Bookmark;
 use super::branch_table::FinishedBranch;
 use super::checkpoint_state::CheckpointState;
 
-/// Maximum branches in one batch for the branch table: enough to amortize its cost, and far below the table's limit.
+/// Maximum branches in one batch for the branch table: enough to amortize its cost, and far below the table's
+/// limit.
 const BRANCHES_PER_BATCH: usize = 1024;
 
 /// Finished branches that await the branch table, in journal order, and the state for the next bookmark.
@@ -69,7 +70,8 @@ impl TableQueue {
 
     /// The first record that is needed once everything below the durable watermark is closed.
     pub(crate) fn first_needed(&mut self, below: TransactionId) -> Option<Position> {
-        // Retains the records of branches that await the table, because the journal has their only durable copy.
+        // Retains the records of branches that await the table, because the journal has their only durable
+        // copy.
         let waiting = self
             .finished
             .front()
@@ -81,8 +83,8 @@ impl TableQueue {
             .min()
     }
 
-    /// The bookmark as of the last outcome record in the branch table. Call it only while that table has every branch that
-    /// [`take_batch`](Self::take_batch) has returned.
+    /// The bookmark as of the last outcome record in the branch table. Call it only while that table has
+    /// every branch that [`take_batch`](Self::take_batch) has returned.
     pub(crate) fn bookmark(
         &self,
         cluster: &ClusterId,
@@ -94,8 +96,8 @@ impl TableQueue {
             self.checkpoint_state.at_last_end(),
         );
         let closed = state.closed;
-        // Caps the released position at the last outcome record. The journal may never record a release that goes further, and a start has
-        // to read the records that such a release would cover.
+        // Caps the released position at the last outcome record. The journal may never record a release that
+        // goes further, and a start has to read the records that such a release would cover.
         let released = Position(released.get()).min(covered.position);
         Some(Bookmark {
             cluster: cluster.clone(),

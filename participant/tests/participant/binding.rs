@@ -1,4 +1,5 @@
-//! Checks and advances of the binding of a participant's folder, and power losses between them. The adapters' tests cover the SQL.
+//! Checks and advances of the binding of a participant's folder, and power losses between them. The adapters'
+//! tests cover the SQL.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

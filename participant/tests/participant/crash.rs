@@ -1,5 +1,5 @@
-//! Power fails at every disk operation, in the middle of several transactions, and again during recovery. Every answer that was sent before
-//! a failure remains valid.
+//! Power fails at every disk operation, in the middle of several transactions, and again during recovery.
+//! Every answer that was sent before a failure remains valid.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -10,7 +10,8 @@ use unanimo_participant::Participant;
 
 use crate::support::{Call, FakeCoordinator, Peer, World, transaction};
 
-/// The messages that the coordinators have received and sent. They remain binding after a crash of the participant.
+/// The messages that the coordinators have received and sent. They remain binding after a crash of the
+/// participant.
 #[derive(Clone, Default)]
 struct History {
     /// Yes votes, with the positions of their records.
@@ -99,8 +100,8 @@ async fn send_abort(peer: &Peer, history: &SharedHistory, tx: TransactionId) -> 
     Some(())
 }
 
-/// One generation: starts, runs all transactions concurrently, and ends without a shutdown. Dropping the runtime cancels every
-/// task.
+/// One generation: starts, runs all transactions concurrently, and ends without a shutdown. Dropping the
+/// runtime cancels every task.
 fn first_process(world: &World) -> History {
     in_a_process(async {
         let history = SharedHistory::default();

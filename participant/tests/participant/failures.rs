@@ -9,10 +9,10 @@ use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{TransactionId, Vote};
 use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::{DiskExecutor, Participant, Parts, StopReason};
-use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{Context, ErrorReason};
 use unanimo_proto::{ParticipantCall, ParticipantMessage};
 use unanimo_table::{Batch, Entry, MemoryTable, Table, TableError};
+use unanimo_transport::Clock as _;
 
 use crate::support::{Call, FakeCoordinator, Peer, World, eventually, reason, transaction};
 
@@ -136,7 +136,8 @@ async fn a_full_disk_stops_the_participant_without_losing_prepared_branches() {
     ));
     drop((participant, peer));
     world.crash(0);
-    // The resource manager had committed before the crash, so the repeated commit succeeds without applying the effects again.
+    // The resource manager had committed before the crash, so the repeated commit succeeds without applying
+    // the effects again.
     let (_participant, peer) = world.start().await;
     peer.commit(transaction(1)).await.unwrap();
     assert_eq!(world.recorder.applied(transaction(1)), 1);
@@ -161,12 +162,14 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
         .unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
-    // Pausing the clock stalls the disk: its writes wait on a timer, and a paused clock does not advance while any task is ready.
+    // Pausing the clock stalls the disk: its writes wait on a timer, and a paused clock does not advance
+    // while any task is ready.
     tokio::time::pause();
     let large = format!("large {REDO_BYTES}");
     let mut refused = None;
     for tx in (1..=200).map(transaction) {
-        // Each transaction is aborted before its promise is written, and so frees its slot for the next transaction.
+        // Each transaction is aborted before its promise is written, and so frees its slot for the next
+        // transaction.
         let (vote, aborted) = tokio::join!(peer.prepare(tx, &large), peer.abort(tx));
         aborted.unwrap();
         match vote {
@@ -193,7 +196,8 @@ async fn a_failed_branch_table_stops_the_participant() {
     let (participant, peer) = world.start().await;
     world.table.fail_next_apply();
     peer.yes(transaction(1)).await;
-    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it stops.
+    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it
+    // stops.
     let _ = peer.commit(transaction(1)).await;
     assert!(matches!(
         participant.stopped().await,
@@ -232,7 +236,8 @@ impl Table for PanickingTable {
     }
 }
 
-/// Asserts that the participant fail-stops without receiving another message, and that the next generation commits the promise.
+/// Asserts that the participant fail-stops without receiving another message, and that the next generation
+/// commits the promise.
 async fn assert_stops_and_recovers(
     world: &World,
     participant: Participant,
@@ -307,7 +312,8 @@ async fn a_branch_table_that_panics_stops_the_participant() {
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
     panics.store(true, Ordering::SeqCst);
-    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it stops.
+    // Either result is valid: the journal has the commit, so the participant may acknowledge it before it
+    // stops.
     let _ = peer.commit(transaction(2)).await;
     assert_stops_and_recovers(&world, participant, peer, transaction(1)).await;
 }
@@ -426,8 +432,8 @@ async fn a_shutdown_times_out_on_a_hung_resource_manager() {
 #[tokio::test]
 async fn an_old_copy_stops_without_new_promises_or_aborts() {
     let world = World::new();
-    // The listed transaction must not be aborted: its promise may be in the newer data that this copy lacks, and the other members may have
-    // committed.
+    // The listed transaction must not be aborted: its promise may be in the newer data that this copy lacks,
+    // and the other members may have committed.
     world.recorder.list_as_prepared(transaction(2));
     world.coordinator.refuse_registration(Some(ErrorReason::Outdated));
     let participant = world.try_start(world.options()).await.unwrap();
@@ -448,15 +454,15 @@ async fn a_replaced_process_stops_with_the_reason() {
     let (participant, peer) = world.start_with(options).await;
     let mut registrations = world.coordinator.hold_registrations();
     world.coordinator.refuse_registration(Some(ErrorReason::Outdated));
-    // While coordinators call the participant, a refusal does not stop it, because a vote may have overtaken the registration and shown the
-    // cluster a higher position.
+    // While coordinators call the participant, a refusal does not stop it, because a vote may have overtaken
+    // the registration and shown the cluster a higher position.
     for n in 1..=3 {
         registrations.begun().await;
         peer.yes(transaction(n)).await;
         registrations.release();
     }
-    // Coordinators have stopped calling the participant. The loop is needed because the participant registers again if an answer takes too
-    // long.
+    // Coordinators have stopped calling the participant. The loop is needed because the participant registers
+    // again if an answer takes too long.
     let stopped = loop {
         tokio::select! {
             stopped = participant.stopped() => break stopped,
@@ -480,7 +486,8 @@ async fn an_overtaken_renewal_counts_only_if_the_journal_has_the_later_position(
     world.coordinator.overtake_registrations(1);
     let identity = ClusterIdentity::from_u128(1);
     world.coordinator.set_identity(identity);
-    // A participant without an identity accepts calls of any cluster. Repeated, because a stall may time a registration out.
+    // A participant without an identity accepts calls of any cluster. Repeated, because a stall may time a
+    // registration out.
     for n in 1.. {
         assert!(n < 10, "the participant ignores the replies");
         peer.yes(transaction(n)).await;
@@ -618,7 +625,8 @@ async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_ha
     eventually("registered", || participant.statistics().registered).await;
 }
 
-/// A cluster without an identity runs an earlier version, whose leader would mistake the repeated registration for that of another process.
+/// A cluster without an identity runs an earlier version, whose leader would mistake the repeated
+/// registration for that of another process.
 #[tokio::test]
 async fn an_unspecified_address_is_not_registered_again_in_a_cluster_without_an_identity() {
     let world = World::new();
@@ -631,8 +639,8 @@ async fn an_unspecified_address_is_not_registered_again_in_a_cluster_without_an_
     assert!(again.is_err(), "the participant registered again");
 }
 
-/// Without the cancellation the abort would continue during the next generation, and could affect a branch that is prepared in that
-/// generation.
+/// Without the cancellation the abort would continue during the next generation, and could affect a branch
+/// that is prepared in that generation.
 #[tokio::test]
 async fn a_stopped_participant_cancels_aborts_of_unpromised_transactions() {
     let world = World::new();
@@ -655,7 +663,8 @@ async fn records_of_unregistered_generations_do_not_make_an_old_copy_look_comple
     let copy = world.disk.fork();
     let lost = peer.yes(transaction(2)).await;
     participant.shutdown().await;
-    // The participant starts repeatedly from the stale copy. It finishes the branches that it knows, but is never registered.
+    // The participant starts repeatedly from the stale copy. It finishes the branches that it knows, but is
+    // never registered.
     world.disk = copy;
     world.table = MemoryTable::new();
     for start in 0..3 {

@@ -9,8 +9,8 @@ use unanimo_core::{Timestamp, TransactionId, Vote};
 use unanimo_journal::Disk;
 use unanimo_participant::{Participant, ParticipantOptions, StartError};
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::Clock as _;
 use unanimo_table::{MemoryTable, Table};
+use unanimo_transport::Clock as _;
 
 fn options(world: &World) -> ParticipantOptions {
     let mut options = world.options();
@@ -132,7 +132,8 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
         list_stored_branches(&world) == (2150..2200).map(transaction).collect()
     })
     .await;
-    // Registration works as usual (R11), even when the journal has released every record of the first generation.
+    // Registration works as usual (R11), even when the journal has released every record of the first
+    // generation.
     let generation = participant.generation();
     assert!(generation > first, "{generation} after {first}");
     peer.commit(transaction(100)).await.unwrap();

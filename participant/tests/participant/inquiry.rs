@@ -116,8 +116,8 @@ async fn an_outage_costs_one_call_at_a_time_however_many_branches_are_in_doubt()
     let started = Instant::now();
     let (participant, _peer) = world.start().await;
     eventually("all are committed", || participant.statistics().committed == 1000).await;
-    // During the outage each round sends only its first batch. After the outage, four calls fetch the decisions. Each call that times out
-    // takes a second.
+    // During the outage each round sends only its first batch. After the outage, four calls fetch the
+    // decisions. Each call that times out takes a second.
     let calls = world.coordinator.inquiries().len() as u64;
     let most = u64::from(FAILURES) + 8 + started.elapsed().as_secs();
     assert!(calls <= most, "{calls} calls");

@@ -11,15 +11,16 @@ use unanimo_client::{
 };
 use unanimo_core::Vote;
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
-use unanimo_proto::transport::{Connector as _, TcpConnector};
 use unanimo_proto::{BRANCH_KEY, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY};
+use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::join::{commit, vote};
 use crate::support::{Call, World, eventually, reason, transaction};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A service method that joins each line of the request as one operation, and reports an error as a gRPC status.
+/// A service method that joins each line of the request as one operation, and reports an error as a gRPC
+/// status.
 async fn join_operations(request: Request<&'static str>) -> Result<Response<String>, Infallible> {
     let (parts, operations) = request.into_parts();
     let mut request = tonic::Request::new(());
@@ -88,7 +89,8 @@ async fn a_reply_reports_the_joined_branch() {
     let commits = world.coordinator.commits();
     assert_eq!(commits.len(), 1);
     assert_eq!(commits[0].participants, ["stock"]);
-    // Checks that the committed transaction sent no abort: that abort would arrive before the abort of a later transaction.
+    // Checks that the committed transaction sent no abort: that abort would arrive before the abort of a
+    // later transaction.
     let later = begin(&world).await;
     call(later.layer(), &participant, "yes").await;
     let aborted = later.transaction().to_string();

@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use unanimo_core::{RequestHash, TransactionId, Vote};
 use unanimo_journal::Disk as _;
 use unanimo_participant::{BadContext, Bytes, Context, JoinError, Participant, StopReason};
-use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{ErrorReason, PrepareMessage, v1};
+use unanimo_transport::Clock as _;
 
 use crate::support::{Call, Peer, World, eventually, reason, transaction};
 
@@ -299,7 +299,8 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     let (participant, peer) = world.start().await;
     let day = Duration::from_secs(24 * 60 * 60);
     let tx = TransactionId::new(world.clock.now().after(3 * day), 7);
-    // A promise under this id could never be decided, because the coordinators refuse inquiries about such an id.
+    // A promise under this id could never be decided, because the coordinators refuse inquiries about such an
+    // id.
     let refused = peer.prepare(tx, "yes").await.unwrap_err();
     assert_eq!(reason(&refused), Some(ErrorReason::Premature), "{refused}");
     peer.abort(tx).await.unwrap();
@@ -309,7 +310,8 @@ async fn a_message_with_a_future_id_leaves_no_state() {
     peer.abort(transaction(1)).await.unwrap();
     participant.shutdown().await;
     assert!(is_in_journal(&world, transaction(1)) && !is_in_journal(&world, tx));
-    // The participant accepts the same id once a watermark ahead of its clock has shown that the clock is behind.
+    // The participant accepts the same id once a watermark ahead of its clock has shown that the clock is
+    // behind.
     let (_participant, peer) = world.start().await;
     let mut wire = Peer::abort_request(transaction(0));
     wire.watermark = TransactionId::new(world.clock.now().after(day + day / 2), 0).to_string();

@@ -1,8 +1,9 @@
-//! Black-box tests of the participant: they send messages, and check its calls of the resource manager and its records on simulated disks.
+//! Black-box tests of the participant: they send messages, and check its calls of the resource manager and
+//! its records on simulated disks.
 #![allow(clippy::unwrap_used)]
 
 #[allow(dead_code)]
-#[path = "../../../proto/tests/proto/authority.rs"]
+#[path = "../../../internal/transport/tests/transport/authority.rs"]
 mod authority;
 mod binding;
 mod crash;

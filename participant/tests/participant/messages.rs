@@ -122,7 +122,8 @@ async fn a_read_only_vote_is_remembered_until_its_deadline() {
     for n in 2..=9 {
         peer.prepare(transaction(n), "read").await.unwrap();
     }
-    // The branch with the latest deadline outlives many later branches, so a new leader that repeats the Prepare gets the same vote.
+    // The branch with the latest deadline outlives many later branches, so a new leader that repeats the
+    // Prepare gets the same vote.
     let again = peer.prepare_again(transaction(1)).await.unwrap().vote;
     assert_eq!(again, Vote::ReadOnly);
     // Some time after the first branch's deadline, the next read-only vote evicts that branch.

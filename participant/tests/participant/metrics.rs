@@ -7,8 +7,8 @@ use tonic::Status;
 use tower::{Service as _, ServiceExt as _};
 use unanimo_core::{ClusterId, Vote};
 use unanimo_participant::{Bytes, Context, JoinError, Participant};
-use unanimo_proto::transport::Clock as _;
 use unanimo_proto::{CONTEXT_KEY, ErrorReason, ParticipantCall, ParticipantMessage, ParticipantReply};
+use unanimo_transport::Clock as _;
 
 use crate::interactive::{refused, service};
 use crate::support::{Peer, TestMetrics, World, eventually, once, reason, transaction};
@@ -39,7 +39,8 @@ async fn a_commit_of_an_unprepared_branch_is_refused_and_counted() {
     assert_eq!(world.recorder.holds(), [transaction(1)]);
     assert_eq!(world.recorder.applied(transaction(2)), 0);
     assert_eq!(participant.statistics().in_flight, 1);
-    // The application commits, and names this participant although it never joined: the participant votes No, which aborts the transaction.
+    // The application commits, and names this participant although it never joined: the participant votes No,
+    // which aborts the transaction.
     let vote = peer.prepare_again(transaction(3)).await.unwrap().vote;
     assert!(matches!(vote, Vote::No { .. }), "{vote}");
     let expected = ["branches_total{outcome=aborted}", "votes_total{vote=no}"];

@@ -1,12 +1,13 @@
-//! The notice that a commit is applied: after the resource manager's `commit`, before its `sync`, and only to callers that ask for it.
+//! The notice that a commit is applied: after the resource manager's `commit`, before its `sync`, and only to
+//! callers that ask for it.
 
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use unanimo_participant::TransactionId;
-use unanimo_proto::exchange::{Exchange as _, Participants};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{AbortMessage, CommitMessage, ParticipantCall, ParticipantMessage, ParticipantReply};
+use unanimo_transport::exchange::{Exchange as _, Participants};
 
 use crate::support::{Call, World, commit_hash, transaction};
 

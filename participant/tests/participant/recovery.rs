@@ -53,8 +53,8 @@ async fn a_restart_keeps_promises_and_outcomes() {
         (late.vote, late.promise),
         (Vote::Yes, Some(PromiseState::Committed))
     );
-    // The participant has forgotten the position of the Prepared record, so it reports a position between that record and its latest
-    // registration.
+    // The participant has forgotten the position of the Prepared record, so it reports a position between
+    // that record and its latest registration.
     let registered = world.coordinator.registrations().pop().unwrap().position;
     let position = late.witness.unwrap().position;
     assert!(position >= promise.position && position.0 <= registered);
@@ -214,7 +214,8 @@ async fn restore_is_retried_until_it_succeeds() {
 async fn a_lost_branch_table_is_rebuilt_from_the_journal() {
     let mut world = World::new();
     let (participant, peer) = world.start().await;
-    // Writes more records than replay handles in one batch, so that the records of the first branch fall into two batches.
+    // Writes more records than replay handles in one batch, so that the records of the first branch fall into
+    // two batches.
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
     for n in 3..1300 {
@@ -436,7 +437,8 @@ async fn an_acknowledgement_carries_the_journal_position_and_every_later_generat
                 "the position must include the Committed record"
             );
         } else {
-            // The acknowledgement was lost. The retried Commit writes no record, so the confirmation of this start must write one.
+            // The acknowledgement was lost. The retried Commit writes no record, so the confirmation of this
+            // start must write one.
             let again = until_acknowledged(&peer, &commit).await;
             assert!(again.position > reached.position && again.generation > reached.generation);
             reached = again;

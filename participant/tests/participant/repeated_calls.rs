@@ -118,7 +118,8 @@ async fn a_retry_that_overtakes_a_slow_call_dooms_the_transaction() {
 
 #[tokio::test]
 async fn a_late_copy_after_a_restart_gets_no_promise() {
-    // With a single call the restarted participant holds the same calls, but the client has seen the reply of another run.
+    // With a single call the restarted participant holds the same calls, but the client has seen the reply of
+    // another run.
     for later in ["yes two", ""] {
         let world = World::new();
         let (participant, _) = world.start().await;

@@ -18,8 +18,8 @@ use unanimo_participant::{
     DiskExecutor, Participant, ParticipantOptions, Parts, ServeError, StartError, StopReason,
 };
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::{Connector as _, MAX_MESSAGE_BYTES, TcpConnector};
 use unanimo_proto::v1::participant_client::ParticipantClient;
+use unanimo_transport::{Connector as _, MAX_MESSAGE_BYTES, TcpConnector};
 
 use crate::support::{Call, FakeCoordinator, Peer, Recorder, World, eventually, reason, transaction};
 
@@ -48,7 +48,8 @@ async fn serve(
             coordinators,
             folder,
         );
-        // A short shutdown timeout, because no coordinator here sends decisions to branches that are left in doubt.
+        // A short shutdown timeout, because no coordinator here sends decisions to branches that are left in
+        // doubt.
         options.shutdown_patience = Duration::from_millis(200);
         // The disk may stall for longer than the default.
         options.acknowledge_within = Duration::from_secs(60);
@@ -159,8 +160,8 @@ async fn a_prepared_record_is_synced_without_linger() {
         .unwrap();
     eventually("registered", || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
-    // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes are inconclusive on a busy
-    // machine.
+    // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes
+    // are inconclusive on a busy machine.
     let quick = async {
         let (mut number, mut quick) = (0, 0);
         while quick < 20 {

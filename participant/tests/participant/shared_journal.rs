@@ -237,8 +237,9 @@ impl SharedJournal for Journal {
 }
 
 impl ResourceManager for Journal {
-    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation; `no redo` gets an empty redo. Before it checks for the
-    /// promise of another process, it answers a transient No to `busy` and Yes to `unchecked`, and panics on `panic`.
+    /// Answers ReadOnly to `read`, No to `no`, and Yes to any other operation; `no redo` gets an empty redo.
+    /// Before it checks for the promise of another process, it answers a transient No to `busy` and Yes to
+    /// `unchecked`, and panics on `panic`.
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -327,7 +328,8 @@ async fn start_with(mut options: ParticipantOptions, journal: Journal) -> (Parti
     (participant, peer)
 }
 
-/// Starts a server for `holder`, and makes the journal's lookups name its address as the holder of the transaction.
+/// Starts a server for `holder`, and makes the journal's lookups name its address as the holder of the
+/// transaction.
 async fn serve_holder(holder: &Participant, journal: &Journal, held: TransactionId) {
     let by = Some(serve(holder).await);
     journal.promises.lock().unwrap().insert(held, Lookup::Held { by });

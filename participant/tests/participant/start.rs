@@ -1,4 +1,5 @@
-//! A start reads little of the journal: the records that the branch table does not cover, and the Prepared records of branches in doubt.
+//! A start reads little of the journal: the records that the branch table does not cover, and the Prepared
+//! records of branches in doubt.
 
 use unanimo_core::Vote;
 use unanimo_journal::{Disk as _, FrameKind, OpenError, inspect};

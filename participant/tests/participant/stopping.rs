@@ -18,17 +18,18 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use unanimo_core::Vote;
 use unanimo_participant::{Participant, TransactionId};
-use unanimo_proto::exchange::{Participants, StreamClient};
-use unanimo_proto::transport::{Connector as _, TcpConnector};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, ParticipantAnswer, ParticipantCall, ParticipantMessage,
     ParticipantReply,
 };
+use unanimo_transport::exchange::{Participants, StreamClient};
+use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::support::{Call, Failure, Peer, World, commit_hash, reason, transaction};
 
-/// Timeout of a call, and of the shutdown. A server that stops within half of this time has not merely waited for its shutdown to time out.
+/// Timeout of a call, and of the shutdown. A server that stops within half of this time has not merely waited
+/// for its shutdown to time out.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn start(world: &World) -> (Participant, TcpListener, Channel) {
@@ -98,8 +99,8 @@ impl Coordinator {
     }
 }
 
-/// Stops a participant with two promises in doubt. Branches in flight get their decisions, new ones are refused, and the server ends
-/// although the coordinator and a load balancer keep their streams open.
+/// Stops a participant with two promises in doubt. Branches in flight get their decisions, new ones are
+/// refused, and the server ends although the coordinator and a load balancer keep their streams open.
 async fn assert_graceful_stop<E: std::fmt::Debug>(
     channel: Channel,
     stop: oneshot::Sender<()>,

@@ -12,7 +12,8 @@ use unanimo_table::MemoryTable;
 
 use crate::support::{Call, Failure, Log, Peer, World, eventually, reason, transaction};
 
-/// Asserts that the participant refuses the Commit but remembers the decision, lists the branch as set aside, and serves other branches.
+/// Asserts that the participant refuses the Commit but remembers the decision, lists the branch as set aside,
+/// and serves other branches.
 async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCall) {
     let status = peer.commit(transaction(1)).await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::BadState), "{status}");
@@ -26,8 +27,9 @@ async fn assert_set_aside(participant: &Participant, peer: &Peer, call: StuckCal
     commit_other_branches(peer).await;
 }
 
-/// Prepares two transactions. In a later generation the commit of the first fails. That stops the participant, because the resource manager
-/// still lists the promise, so the fault may lie with its storage. The second transaction stays prepared.
+/// Prepares two transactions. In a later generation the commit of the first fails. That stops the
+/// participant, because the resource manager still lists the promise, so the fault may lie with its storage.
+/// The second transaction stays prepared.
 async fn stop_at_failing_commit(world: &World) {
     let (participant, peer) = world.start().await;
     peer.prepare(transaction(1), "kept").await.unwrap();
@@ -233,14 +235,16 @@ async fn settling_ends_a_promise_that_the_resource_manager_still_lists() {
         participant.shutdown().await;
         world.crash(0);
 
-        // If the transaction were still listed, the start would fail after a Commit, and call `abort` again after an Abort.
+        // If the transaction were still listed, the start would fail after a Commit, and call `abort` again
+        // after an Abort.
         let (_participant, peer) = world.start().await;
         peer.yes(transaction(2)).await;
         assert_eq!(world.recorder.count(call, tx), 1, "{call:?}");
     }
 }
 
-/// The participant continues even though the resource manager reports a storage failure instead of a lost promise.
+/// The participant continues even though the resource manager reports a storage failure instead of a lost
+/// promise.
 #[tokio::test]
 async fn a_prepared_transaction_that_was_rolled_back_by_hand_does_not_stop_the_participant() {
     let world = World::new();
@@ -315,7 +319,8 @@ async fn holds_that_cannot_be_restored_do_not_block_a_start() {
     }
 }
 
-/// It is unknown whether the storage is down or the promises are damaged, so no operation may take held resources.
+/// It is unknown whether the storage is down or the promises are damaged, so no operation may take held
+/// resources.
 #[tokio::test]
 async fn while_no_promise_can_be_restored_operations_are_refused() {
     for promises in [1, 3] {
@@ -467,7 +472,8 @@ async fn a_failed_restore_is_retried_before_any_traffic() {
     );
 }
 
-/// `restore` has to precede `abort`, because a resource manager may identify the holds to release by the redo alone.
+/// `restore` has to precede `abort`, because a resource manager may identify the holds to release by the redo
+/// alone.
 #[tokio::test]
 async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     let world = World::new();

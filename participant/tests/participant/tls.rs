@@ -10,10 +10,10 @@ use tonic::{Code, Status};
 use tower::ServiceExt as _;
 use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_participant::{Credentials, Participant, StartError, StopReason};
-use unanimo_proto::certificate::Certificate;
-use unanimo_proto::transport::{Connector, PlainText, TcpConnector, TlsConnector};
 use unanimo_proto::v1::{ParticipantCalls, participant_client::ParticipantClient};
 use unanimo_proto::{ErrorReason, definite, describe, never_sent};
+use unanimo_transport::certificate::Certificate;
+use unanimo_transport::{Connector, PlainText, TcpConnector, TlsConnector};
 
 use crate::authority::{Authority, Validity};
 use crate::idle_client::is_closed_within;
@@ -74,7 +74,8 @@ async fn messages_are_accepted_from_nodes_only() {
     let plain = address.clone();
     let idle = tokio::task::spawn_blocking(move || is_closed_within(Duration::from_secs(60), &plain));
 
-    // The participant's own role is accepted too, because its processes forward a node's messages to each other.
+    // The participant's own role is accepted too, because its processes forward a node's messages to each
+    // other.
     for (index, role) in ["node/2", "participant/stock"].into_iter().enumerate() {
         let sent = prepare(
             &authority.connector(role),
@@ -150,7 +151,8 @@ async fn unauthorized_calls_are_refused_before_decoding() {
     for connector in [&plain as &dyn Connector, &client] {
         let name: ParticipantId = "stock".parse().unwrap();
         let channel = connector.participant_channel(&name, &address).unwrap();
-        // Redirects a stream that never sends a message to the Prepare method, so the server has nothing to decode.
+        // Redirects a stream that never sends a message to the Prepare method, so the server has nothing to
+        // decode.
         let prepare = tower::service_fn(move |mut request: http::Request<Body>| {
             *request.uri_mut() = http::Uri::from_static("/unanimo.v1.Participant/Prepare");
             channel.clone().oneshot(request)
@@ -271,7 +273,8 @@ async fn plain_text_beyond_loopback_has_to_be_allowed() {
         listener.local_addr().unwrap().to_string(),
         &world.coordinator.address,
     );
-    // `127.1` reaches the test's own servers, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own servers, but the check reads only the text and treats it as another
+    // machine.
     let at = |address: &str, host| address.replace("127.0.0.1", host);
     let mut options = world.options();
     options.data = Some(folder.path().join("data"));

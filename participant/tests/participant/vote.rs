@@ -1,4 +1,5 @@
-//! The resource manager's vote: after the last operation of a transaction, and before its promise is recorded.
+//! The resource manager's vote: after the last operation of a transaction, and before its promise is
+//! recorded.
 
 use std::time::Duration;
 
@@ -186,7 +187,8 @@ async fn an_abort_waits_for_a_running_vote() {
             };
             let voting = async {
                 let vote = service.vote(tx, operation).await;
-                // The participant votes No without waiting for the resource manager, whose running call may still acquire holds.
+                // The participant votes No without waiting for the resource manager, whose running call may
+                // still acquire holds.
                 assert!(matches!(vote, Vote::No { .. }), "{vote}");
                 assert!(recorder.is_running(tx));
                 assert_eq!(recorder.count(Call::Abort, tx), 0);

@@ -21,7 +21,8 @@ pub struct CommitMessage {
     pub epoch: u64,
     /// Transactions below it are closed (R7); none if nothing is closed yet.
     pub watermark: Option<TransactionId>,
-    /// Whether the coordinator wants [notice](crate::ParticipantReply::Applied) once the commit is applied. Only a stream carries notices.
+    /// Whether the coordinator wants [notice](crate::ParticipantReply::Applied) once the commit is applied.
+    /// Only a stream carries notices.
     pub wants_notice: bool,
 }
 

@@ -72,7 +72,8 @@ impl InquiryAnswer {
         }
     }
 
-    /// Converts the answer for the wire. `transaction` is echoed as the participant wrote it, even if it is malformed.
+    /// Converts the answer for the wire. `transaction` is echoed as the participant wrote it, even if it is
+    /// malformed.
     pub fn to_wire(self, transaction: impl ToString) -> v1::InquiryAnswer {
         use v1::inquiry_answer::Answer;
         let answer = match self {

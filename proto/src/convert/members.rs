@@ -16,8 +16,8 @@ const CACHED_LISTS: usize = 8;
 const CACHED_BYTES: usize = 64 * (64 + 2);
 
 thread_local! {
-    /// Recently used member lists. Every message and record contains a list, and most transactions use the same few, so the cache saves
-    /// encoding and decoding them again.
+    /// Recently used member lists. Every message and record contains a list, and most transactions use the
+    /// same few, so the cache saves encoding and decoding them again.
     static RECENT: RefCell<ListCache> = const { RefCell::new(ListCache(VecDeque::new())) };
 }
 
@@ -48,8 +48,8 @@ pub fn encode_members(members: &Members) -> Bytes {
     encode_cached(|known| known == members, || members.clone())
 }
 
-/// Interns a list: returns the cached list of the same members, or else the argument. Interned lists are compared by pointer instead of by
-/// names.
+/// Interns a list: returns the cached list of the same members, or else the argument. Interned lists are
+/// compared by pointer instead of by names.
 pub fn known_members(members: Members) -> Members {
     RECENT.with_borrow_mut(|recent| match recent.find(|(_, known)| *known == members) {
         Some((_, known)) => known.clone(),
@@ -105,8 +105,9 @@ pub(crate) fn decode_names(
         let list = MemberList::decode(encoded.clone());
         let list = list.map_err(|source| MalformedMessage::NoList { field, source })?;
         let members = names_from_wire(field, &list.names)?;
-        // Other implementations may send the names in any order. Only our sorted encoding is cached, so that equal lists are always written
-        // as the same bytes. The received bytes are not cached, because they are a slice that would keep the whole message in memory.
+        // Other implementations may send the names in any order. Only our sorted encoding is cached, so that
+        // equal lists are always written as the same bytes. The received bytes are not cached, because they
+        // are a slice that would keep the whole message in memory.
         if encoded.len() <= CACHED_BYTES {
             let ours = encode_names(members.iter().map(ParticipantId::as_str));
             if ours == encoded {

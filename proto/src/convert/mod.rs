@@ -31,16 +31,16 @@ pub use members::{
 pub(crate) use members::{decode_names, encode_keys, names_from_wire};
 pub use outcome::Outcome;
 pub use participant_answers::{ParticipantAnswer, ParticipantReply, malformed_answer};
-pub(crate) use participant_answers::{answers_from_wire, answers_to_wire};
+pub use participant_answers::{answers_from_wire, answers_to_wire};
 pub use participant_calls::{ParticipantCall, ParticipantMessage};
-pub(crate) use participant_calls::{calls_from_wire, calls_to_wire};
+pub use participant_calls::{calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
 pub use receipt::{receipts_from_wire, receipts_to_wire};
 #[allow(deprecated, reason = "exports the alias")]
 pub use register::Registering;
 pub(crate) use register::addresses_to_wire;
 pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt, SingleAddressRegistration};
-pub(crate) use trace::{trace_from_wire, trace_to_wire};
+pub use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.
 pub type NumberedMessage<T> = (u64, T);
@@ -103,7 +103,8 @@ pub enum MalformedMessage {
         /// The transaction of the call.
         transaction: TransactionId,
     },
-    /// The receiver of a Prepare, the sender of an inquiry, or the participant of a receipt is not among the members.
+    /// The receiver of a Prepare, the sender of an inquiry, or the participant of a receipt is not among the
+    /// members.
     #[error("participant {participant} is not among the members")]
     NotAMember {
         /// The participant that is missing from the list.
@@ -128,7 +129,7 @@ pub fn check_cluster(ours: &ClusterId, claimed: &str) -> Result<(), Status> {
 }
 
 /// Converts an error to an answer on a stream.
-pub(crate) fn error_to_wire(error: &Status) -> v1::CallError {
+pub fn error_to_wire(error: &Status) -> v1::CallError {
     v1::CallError {
         code: error.code().into(),
         message: error.message().to_owned(),
@@ -137,7 +138,7 @@ pub(crate) fn error_to_wire(error: &Status) -> v1::CallError {
 }
 
 /// Converts an error answer on a stream to the status that a unary call would return.
-pub(crate) fn error_from_wire(error: v1::CallError) -> Status {
+pub fn error_from_wire(error: v1::CallError) -> Status {
     Status::with_details(error.code.into(), error.message, error.details)
 }
 

@@ -47,7 +47,8 @@ impl v1::Outcome {
         }
     }
 
-    /// The members that have not applied the commit in time. None for an abort, and for an answer that has not waited.
+    /// The members that have not applied the commit in time. None for an abort, and for an answer that has
+    /// not waited.
     ///
     /// # Errors
     ///

@@ -29,19 +29,21 @@ pub struct ParticipantAnswer {
 pub enum ParticipantReply {
     /// Reply to a Prepare.
     Voted(PrepareVote),
-    /// Notice for a Commit on a stream: the effects are visible, but perhaps not durable. The reply to the call follows.
+    /// Notice for a Commit on a stream: the effects are visible, but perhaps not durable. The reply to the
+    /// call follows.
     Applied,
     /// Reply to a Commit: the effects are durable.
     Committed {
         /// The end of the journal at the acknowledgement, if the participant reports it.
         reached: Option<Witness>,
     },
-    /// Reply to an Abort: the branch holds nothing. If a crash loses its tombstone, a branch that was prepared reacquires its holds and
-    /// inquires.
+    /// Reply to an Abort: the branch holds nothing. If a crash loses its tombstone, a branch that was
+    /// prepared reacquires its holds and inquires.
     Aborted,
 }
 
-/// The sender of an answer. Delta encoding: left out if it equals the sender of the previous answer in the message.
+/// The sender of an answer. Delta encoding: left out if it equals the sender of the previous answer in the
+/// message.
 #[derive(Clone, PartialEq)]
 struct Sender {
     cluster: ClusterId,
@@ -52,7 +54,7 @@ struct Sender {
 type AnswerResult = Result<ParticipantAnswer, Status>;
 
 /// Puts answers into one message.
-pub(crate) fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1::ParticipantAnswers {
+pub fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1::ParticipantAnswers {
     let mut last = None;
     let write = |(number, answered): NumberedMessage<AnswerResult>| {
         let (promise, holder) = match &answered {
@@ -80,7 +82,7 @@ pub(crate) fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1
 }
 
 /// Reads the answers of a message.
-pub(crate) fn answers_from_wire(answers: v1::ParticipantAnswers) -> Vec<NumberedMessage<AnswerResult>> {
+pub fn answers_from_wire(answers: v1::ParticipantAnswers) -> Vec<NumberedMessage<AnswerResult>> {
     let mut last = None;
     let answers = answers.answers.into_iter();
     answers
@@ -105,7 +107,8 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
         ParticipantReply::Applied => (None, Answer::Applied(wire::Applied {})),
         ParticipantReply::Aborted => (None, Answer::Aborted(wire::Aborted {})),
     };
-    // An answer without a journal position needs no generation. It reuses the previous one, so that an unchanged sender is omitted.
+    // An answer without a journal position needs no generation. It reuses the previous one, so that an
+    // unchanged sender is omitted.
     let generation = witness.map(|witness| witness.generation);
     let known = last.as_ref().map(|last| last.generation);
     let sender = Sender {
@@ -236,7 +239,8 @@ impl ParticipantAnswer {
     }
 }
 
-/// The error of a call with a malformed answer, with the reason as its source. The outcome is unknown, so the call is retried.
+/// The error of a call with a malformed answer, with the reason as its source. The outcome is unknown, so the
+/// call is retried.
 pub fn malformed_answer(error: MalformedMessage) -> Status {
     let mut status = Status::internal(format!("malformed answer: {error}"));
     status.set_source(Arc::new(error));

@@ -78,7 +78,8 @@ impl ParticipantMessage {
     }
 }
 
-/// State of the delta encoding: the fields of the previous call in a message. The next call omits those that are unchanged.
+/// State of the delta encoding: the fields of the previous call in a message. The next call omits those that
+/// are unchanged.
 #[derive(Default)]
 struct LastCall {
     envelope: Option<Envelope>,
@@ -94,7 +95,7 @@ struct Envelope {
 }
 
 /// Encodes a batch of calls as one message. Each call omits the fields that it shares with the previous one.
-pub(crate) fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1::ParticipantCalls {
+pub fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1::ParticipantCalls {
     let mut last = LastCall::default();
     let calls = calls.into_iter().map(|(number, call)| last.write(number, call));
     v1::ParticipantCalls {
@@ -102,8 +103,9 @@ pub(crate) fn calls_to_wire(calls: Vec<NumberedMessage<ParticipantCall>>) -> v1:
     }
 }
 
-/// Reads the calls of a message. A malformed call does not affect the others, except later calls that inherit fields from it.
-pub(crate) fn calls_from_wire(
+/// Reads the calls of a message. A malformed call does not affect the others, except later calls that inherit
+/// fields from it.
+pub fn calls_from_wire(
     calls: v1::ParticipantCalls,
 ) -> Vec<NumberedMessage<Result<ParticipantCall, MalformedMessage>>> {
     let mut last = LastCall::default();
@@ -176,7 +178,8 @@ impl LastCall {
     }
 
     fn read(&mut self, call: v1::ParticipantCall) -> Result<ParticipantCall, MalformedMessage> {
-        // Cleared first: if these fields are malformed, later calls must not inherit stale values from an earlier call.
+        // Cleared first: if these fields are malformed, later calls must not inherit stale values from an
+        // earlier call.
         if matches!(&call.call, Some(Call::Prepare(prepare)) if prepare.members.is_some()) {
             self.members = None;
         }

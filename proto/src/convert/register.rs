@@ -116,7 +116,8 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
     }
 }
 
-/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its fields are part of the client's released interface.
+/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its fields are part of
+/// the client's released interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SingleAddressRegistration {
     /// The name to register under.
@@ -182,8 +183,9 @@ fn witness_of(message: &v1::RegisterRequest) -> Witness {
     }
 }
 
-/// The fields `address` and `shared_addresses`. Coordinators of earlier versions do not know `shared_addresses`. Shared addresses leave
-/// `address` empty, so that those coordinators refuse the message instead of registering only one of the processes.
+/// The fields `address` and `shared_addresses`. Coordinators of earlier versions do not know
+/// `shared_addresses`. Shared addresses leave `address` empty, so that those coordinators refuse the message
+/// instead of registering only one of the processes.
 pub(crate) fn addresses_to_wire(addresses: &Addresses) -> (String, Vec<String>) {
     match addresses {
         Addresses::None => (String::new(), Vec::new()),
@@ -200,7 +202,8 @@ fn parse_shared(addresses: &[String]) -> Result<Addresses, MalformedRegistration
     let parsed = addresses
         .iter()
         .map(|address| match parse("shared_addresses", address)? {
-            // An unspecified host means the call's source address, which is right for only one of the processes.
+            // An unspecified host means the call's source address, which is right for only one of the
+            // processes.
             address if address.is_unspecified() => Err(MalformedRegistration::UnspecifiedHost { address }),
             address => Ok(address.to_string()),
         });

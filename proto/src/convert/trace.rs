@@ -4,7 +4,8 @@ use unanimo_trace::TraceContext;
 
 use crate::v1;
 
-pub(crate) fn trace_to_wire(context: &TraceContext) -> v1::TraceContext {
+/// Encodes a trace context.
+pub fn trace_to_wire(context: &TraceContext) -> v1::TraceContext {
     v1::TraceContext {
         parent: context.parent(),
         state: context.state().to_owned(),
@@ -12,6 +13,6 @@ pub(crate) fn trace_to_wire(context: &TraceContext) -> v1::TraceContext {
 }
 
 /// None if the trace context is malformed.
-pub(crate) fn trace_from_wire(context: &v1::TraceContext) -> Option<TraceContext> {
+pub fn trace_from_wire(context: &v1::TraceContext) -> Option<TraceContext> {
     TraceContext::parse(&context.parent, &context.state)
 }

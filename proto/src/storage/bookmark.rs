@@ -1,4 +1,5 @@
-//! Bookmarks: checkpoints from which a participant replays its journal. Replay skips the records that the branch table covers.
+//! Bookmarks: checkpoints from which a participant replays its journal. Replay skips the records that the
+//! branch table covers.
 
 use prost::Message as _;
 use unanimo_core::table::ClusterIdentity;
@@ -10,7 +11,8 @@ use crate::MalformedMessage;
 use crate::convert::participant_from_wire;
 use crate::internal as disk;
 
-/// The position from which a participant replays its journal, and the state up to there. Stored in the branch table.
+/// The position from which a participant replays its journal, and the state up to there. Stored in the branch
+/// table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bookmark {
     /// The cluster that the participant belongs to.
@@ -19,7 +21,8 @@ pub struct Bookmark {
     pub participant: ParticipantId,
     /// Position of the last record that the branch table covers.
     pub position: Position,
-    /// The transaction whose branch ended with that record. Recovery uses it to check that the bookmark belongs to this journal.
+    /// The transaction whose branch ended with that record. Recovery uses it to check that the bookmark
+    /// belongs to this journal.
     pub transaction: TransactionId,
     /// The participant's generation at that record.
     pub generation: Generation,
@@ -31,7 +34,8 @@ pub struct Bookmark {
     pub closed: Option<(TransactionId, Position)>,
     /// Replay reads every record from this position on.
     pub read_from: Position,
-    /// Positions of the earlier Prepared records whose branches have not ended, oldest first. Replay reads them, too.
+    /// Positions of the earlier Prepared records whose branches have not ended, oldest first. Replay reads
+    /// them, too.
     pub promises: Vec<Position>,
     /// Journal ranges with Committed or Aborted records of transactions above the watermark, oldest first.
     pub ends: Vec<Extent>,

@@ -40,7 +40,8 @@ pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -
             participant: participant.as_str().into(),
             below: transaction_to_disk(*below),
         }),
-        // Prepared and Committed records are on the hot path, so they are encoded by hand, without copying their fields.
+        // Prepared and Committed records are on the hot path, so they are encoded by hand, without copying
+        // their fields.
         Record::Prepared(transaction, prepared) => return encode_prepared(*transaction, prepared, &[]),
         Record::Committed {
             transaction,
@@ -114,7 +115,8 @@ enum Field<'a> {
     Number(u64),
 }
 
-/// Encodes a `ParticipantRecord` by hand. `kind` is the field number of its `oneof` variant, and `fields` are numbered from 1.
+/// Encodes a `ParticipantRecord` by hand. `kind` is the field number of its `oneof` variant, and `fields` are
+/// numbered from 1.
 fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
     let numbered = || (1..).zip(fields);
     let length = |(number, field): (u32, &Field<'_>)| {
@@ -144,7 +146,8 @@ fn encode_fields(kind: u32, fields: &[Field<'_>]) -> Bytes {
     record.into()
 }
 
-/// Decodes a record of a participant's journal. For a Started or Closed record, also returns the journal's owner.
+/// Decodes a record of a participant's journal. For a Started or Closed record, also returns the journal's
+/// owner.
 pub fn decode_participant_record(bytes: &[u8]) -> Result<(Option<ParticipantId>, Record), UnreadableRecord> {
     use disk::participant_record as on_disk;
     let record = disk::ParticipantRecord::decode(bytes)?;

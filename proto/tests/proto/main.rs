@@ -1,12 +1,7 @@
-//! Tests of messages, records, streams and transport.
+//! Tests of messages and records.
 
 // A test reports its failure by a panic.
 #![allow(clippy::unwrap_used)]
 
-mod authority;
 mod calls;
-mod closing_connections;
-mod exchange;
 mod round_trips;
-mod serving;
-mod tls;

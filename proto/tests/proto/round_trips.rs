@@ -16,7 +16,6 @@ use unanimo_core::{
     Operation, ParticipantId, Position, Prepared, PromiseState, Receipt, Record, RequestHash, Timestamp,
     TransactionId, Vote,
 };
-use unanimo_proto::exchange::{Exchange as _, Participants};
 use unanimo_proto::storage::{
     Bookmark, Extent, decode_binding, decode_bookmark, decode_commands, decode_decision_record,
     decode_finished_branch, decode_participant_record, decode_registration, decode_shared_promise,
@@ -509,11 +508,11 @@ proptest! {
         calls in prop::collection::vec(call(), 0..20), replies in prop::collection::vec(answer(), 0..20)
     ) {
         let calls: Vec<_> = (1..).zip(calls).collect();
-        let read = Participants::unpack_calls(Participants::pack_calls(calls.clone()));
+        let read = unanimo_proto::calls_from_wire(unanimo_proto::calls_to_wire(calls.clone()));
         let read: Vec<_> = read.into_iter().map(|(number, call)| (number, call.unwrap())).collect();
         prop_assert_eq!(read, calls);
         let answers: Vec<_> = (1..).zip(replies.into_iter().map(Ok)).collect();
-        let read = Participants::unpack_answers(Participants::pack_answers(answers.clone()));
+        let read = unanimo_proto::answers_from_wire(unanimo_proto::answers_to_wire(answers.clone()));
         prop_assert_eq!(format!("{read:?}"), format!("{answers:?}"));
     }
 

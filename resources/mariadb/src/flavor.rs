@@ -1,9 +1,11 @@
 //! The two servers that this crate supports.
 //!
-//! Most statements have one text for both. Small differences are executable comments: `/*M! … */` runs only on MariaDB, and
-//! `/*!80000 … */` only on MySQL. The code asks for the [`Flavor`] only where the steps differ:
+//! Most statements have one text for both. Small differences are executable comments: `/*M! … */` runs only
+//! on MariaDB, and `/*!80000 … */` only on MySQL. The code asks for the [`Flavor`] only where the steps
+//! differ:
 //!
-//! - MySQL has no compound statements outside of stored programs, and no `returning`. It gets several statements in one request.
+//! - MySQL has no compound statements outside of stored programs, and no `returning`. It gets several
+//!   statements in one request.
 //! - MySQL detaches an XA branch from its connection at `XA PREPARE`, so a promise occupies no connection.
 //! - MySQL's lock timeouts are at least a second, which rules out the group commit of confirms.
 //! - MySQL compares the names of locks without regard to case.
@@ -24,8 +26,8 @@ impl Flavor {
         }
     }
 
-    /// The assignment after which the server ends a transaction that has been idle for this many seconds. MySQL has no such timeout, so it
-    /// closes any idle connection, which the pools detect.
+    /// The assignment after which the server ends a transaction that has been idle for this many seconds.
+    /// MySQL has no such timeout, so it closes any idle connection, which the pools detect.
     pub(crate) fn idle_timeout(self, seconds: u64) -> String {
         match self {
             Self::MariaDb => format!("idle_transaction_timeout = {seconds}"),

@@ -20,11 +20,12 @@ pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
     )
 }
 
-/// Renews an existing hold without ever shortening it, and reads whether it has this operation. The additional microsecond makes the server
-/// report a changed row even if the expiry stays the same.
+/// Renews an existing hold without ever shortening it, and reads whether it has this operation. The
+/// additional microsecond makes the server report a changed row even if the expiry stays the same.
 ///
-/// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read alone would lock a gap. The row must not
-/// stay, because a `reserve` that runs its own commit and then fails would create the hold.
+/// If the hold is new, reads nothing, and locks its key by inserting and deleting a row: a locking read alone
+/// would lock a gap. The row must not stay, because a `reserve` that runs its own commit and then fails would
+/// create the hold.
 pub(crate) fn renew_or_lock(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (row, expires) = (row_filter(names, hold), expiry(time));
     format!(
@@ -45,7 +46,8 @@ fn expiry(time: Duration) -> String {
     )
 }
 
-/// Locks the row of a hold. Reads its operation, the transaction that has promised it, and whether the hold has expired.
+/// Locks the row of a hold. Reads its operation, the transaction that has promised it, and whether the hold
+/// has expired.
 pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select operation, transaction, expires <= utc_timestamp(6) from {TABLE} where {} for update",
@@ -75,8 +77,8 @@ pub(crate) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_filter(names, hold))
 }
 
-/// Makes the commit of the SQL transaction flush the log, without a visible change. The temporary row has an invalid hold id, so it cannot
-/// collide with a hold.
+/// Makes the commit of the SQL transaction flush the log, without a visible change. The temporary row has an
+/// invalid hold id, so it cannot collide with a hold.
 pub(crate) fn touch(names: &Names) -> String {
     let (participant, hold) = (names.owner(), "concat(' ', connection_id())");
     format!(
@@ -85,7 +87,8 @@ pub(crate) fn touch(names: &Names) -> String {
     )
 }
 
-/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
+/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them
+/// to their customer.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
     let own = format!(
         "participant = '{}' and transaction = '{transaction}'",
@@ -97,7 +100,8 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
     }
 }
 
-/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
+/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks
+/// again under the lock.
 pub(crate) fn overdue(names: &Names, limit: usize) -> String {
     format!(
         "select hold from {TABLE} where participant = '{}' and expires <= utc_timestamp(6) and transaction is null \

@@ -34,24 +34,21 @@
 //! # Ok(()) }
 //! ```
 //!
-//! [`MariaDb::xa`] is for services whose SQL cannot be divided into these three methods, and for interactive transactions.
-//! `docs/mariadb.md` has the settings that the server needs, and the limits.
+//! [`MariaDb::xa`] is for services whose SQL cannot be divided into these three methods, and for interactive
+//! transactions. `docs/guides/mariadb.md` has the settings that the server needs, and the limits.
 //!
 //! # Guarantees
 //!
 //! - **A Yes is durable**: the server keeps the promise through crashes of the service and of the server.
-//! - **A commit happens once.** A *mark* (a row) is committed with the effects. If a promise is missing, the mark proves its commit.
-//!   If the mark is missing too, the promise was removed by hand, and the participant reports it as lost.
-//! - **No orphaned locks.** Before a participant with a data folder accepts requests, it ends the connections of its earlier runs, and
-//!   aborts the branches that those runs prepared at the server but did not record in the journal.
-//! - **Any process may crash** if the participant uses reservations and has no data folder: the other processes commit or abort its
-//!   promises.
+//! - **A commit happens once.** A *mark* (a row) is committed with the effects. If a promise is missing, the
+//!   mark proves its commit. If the mark is missing too, the promise was removed by hand, and the participant
+//!   reports it as lost.
+//! - **No orphaned locks.** Before a participant with a data folder accepts requests, it ends the connections
+//!   of its earlier runs, and aborts the branches that those runs prepared at the server but did not record
+//!   in the journal.
+//! - **Any process may crash** if the participant uses reservations and has no data folder: the other
+//!   processes commit or abort its promises.
 //! - **Operations cannot starve commits of connections**, because the two use separate pools.
-
-/// Compiles the examples in `docs/mariadb.md` as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/mariadb.md")]
-struct Page;
 
 mod bindings;
 mod branch;
@@ -85,8 +82,8 @@ pub use unanimo_sql::schema::TableError;
 pub use unanimo_sql::{BoxError, ClientCertificateError, WrongSetting};
 pub use xa::Xa;
 
-/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It creates them in the current database.
-/// It may run again, and on the tables of an earlier release.
+/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It
+/// creates them in the current database. It may run again, and on the tables of an earlier release.
 pub fn tables() -> String {
     unanimo_sql::schema::participant_script(unanimo_sql::Dialect::MariaDb)
 }

@@ -16,7 +16,8 @@ use crate::sweep::spawn_sweeps;
 use crate::xa::Xa;
 use crate::xa_branch::XaBranches;
 
-/// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the participant's resource manager.
+/// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the
+/// participant's resource manager.
 ///
 /// | | [`reservation`](Self::reservation) | [`xa`](Self::xa) |
 /// |---|---|---|
@@ -76,7 +77,8 @@ impl MariaDb {
         })
     }
 
-    /// The resource manager of a service that makes a reservation for each operation, and confirms or cancels it after the decision.
+    /// The resource manager of a service that makes a reservation for each operation, and confirms or cancels
+    /// it after the decision.
     #[must_use]
     pub fn reservation<R: Reservation>(self, service: R) -> Reservations<R> {
         tracing::info!(
@@ -93,13 +95,13 @@ impl MariaDb {
         Reservations::new(database, service)
     }
 
-    /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::operation`] it only joins interactive
-    /// transactions.
+    /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::operation`] it only
+    /// joins interactive transactions.
     ///
     /// # Errors
     ///
-    /// The server belongs to a Galera cluster, which does not support XA; a user of MySQL lacks the privilege `XA_RECOVER_ADMIN`; or the
-    /// participant has no data folder.
+    /// The server belongs to a Galera cluster, which does not support XA; a user of MySQL lacks the privilege
+    /// `XA_RECOVER_ADMIN`; or the participant has no data folder.
     pub async fn xa(self) -> Result<Xa, ConnectError> {
         if self.names.shares_journal {
             return Err(ConnectError::XaWithoutFolder);

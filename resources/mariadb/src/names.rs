@@ -10,7 +10,8 @@ use crate::flavor::Flavor;
 /// Maximum length of the name of a lock, and of each part of an XA id.
 const NAME_BYTES: usize = 64;
 
-/// A table whose column `number` counts from 1 to [`LOCKS`]. A sequence table would need a privilege for the whole database.
+/// A table whose column `number` counts from 1 to [`LOCKS`]. A sequence table would need a privilege for the
+/// whole database.
 pub(crate) fn lock_numbers() -> String {
     let zeros = format!("concat('[', repeat('0,', {}), '0]')", LOCKS - 1);
     format!("json_table({zeros}, '$[*]' columns (number for ordinality)) numbers")
@@ -77,11 +78,12 @@ pub(crate) struct Names {
     /// Part of every name, because participants of two clusters may have the same name and database.
     pub(crate) cluster: ClusterId,
     pub(crate) participant: ParticipantId,
-    /// Part of each lock's name and each XA id, because both are global to the server, and a copy of the database on the same server would
-    /// use the same participant name.
+    /// Part of each lock's name and each XA id, because both are global to the server, and a copy of the
+    /// database on the same server would use the same participant name.
     pub(crate) database: String,
     pub(crate) incarnation: Incarnation,
-    /// Whether several processes serve the participant. If so, a starting process must not end all of the participant's connections.
+    /// Whether several processes serve the participant. If so, a starting process must not end all of the
+    /// participant's connections.
     pub(crate) shares_journal: bool,
     /// The server at which the names are used.
     pub(crate) flavor: Flavor,
@@ -93,8 +95,8 @@ impl Names {
         format!("{}/{}", self.cluster, self.participant)
     }
 
-    /// The name of a connection's lock without its number. Every pooled connection holds such a lock, so that the next run finds the
-    /// connections of a crashed process.
+    /// The name of a connection's lock without its number. Every pooled connection holds such a lock, so that
+    /// the next run finds the connections of a crashed process.
     pub(crate) fn locks(&self) -> String {
         match self.shares_journal {
             false => format!("unanimo/{}/", self.shortened(NAME_BYTES - "unanimo//999".len())),
@@ -124,14 +126,14 @@ impl Names {
         self.shortened(NAME_BYTES)
     }
 
-    /// The XA id of a transaction that `incarnation` prepares, as SQL. The id contains the incarnation, so that a run can roll back its
-    /// own branches without affecting the promises of other runs.
+    /// The XA id of a transaction that `incarnation` prepares, as SQL. The id contains the incarnation, so
+    /// that a run can roll back its own branches without affecting the promises of other runs.
     pub(crate) fn branch(&self, transaction: TransactionId, incarnation: Incarnation) -> String {
         format!("'{transaction}/{incarnation}','{}'", self.qualifier())
     }
 
-    /// The transaction and the incarnation in an XA id of this participant. `id` has both parts of the XA id, and `length` is the length
-    /// of the first part.
+    /// The transaction and the incarnation in an XA id of this participant. `id` has both parts of the XA id,
+    /// and `length` is the length of the first part.
     pub(crate) fn parse(&self, id: &[u8], length: usize) -> Option<(TransactionId, Incarnation)> {
         let (first, qualifier) = id.split_at_checked(length)?;
         if qualifier != self.qualifier().as_bytes() {
@@ -141,8 +143,9 @@ impl Names {
         Some((transaction.parse().ok()?, Incarnation::parse(incarnation)?))
     }
 
-    /// The participant's name with its database, in at most `max_bytes` bytes. Characters such as quotes are removed, because statements
-    /// embed the name unescaped. A name that is changed or truncated ends with a hash, so that names stay distinct.
+    /// The participant's name with its database, in at most `max_bytes` bytes. Characters such as quotes are
+    /// removed, because statements embed the name unescaped. A name that is changed or truncated ends with a
+    /// hash, so that names stay distinct.
     fn shortened(&self, max_bytes: usize) -> String {
         let name = format!("{}/{}", self.owner(), self.database);
         // MySQL would take the locks of `Shop` for those of `shop`.

@@ -1,4 +1,5 @@
-//! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
+//! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the
+//! decision.
 
 mod batch_admission;
 mod cancelled_call;
@@ -41,52 +42,58 @@ use group_commit::GroupCommit;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
-/// A service that reserves the resources of an operation, such as an item of the stock, and confirms or cancels the reservation after the
-/// decision.
+/// A service that reserves the resources of an operation, such as an item of the stock, and confirms or
+/// cancels the reservation after the decision.
 ///
-/// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
-/// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat,
-/// it has to store the choice in a table of the service, with [`Sql::transaction`] as the key. With
-/// [`confirm_linger`](Self::confirm_linger), several confirms share an SQL transaction, as those of all holds in one order do.
+/// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is
+/// never repeated, and an uncommitted one leaves no changes. Use an enum if there are several kinds of
+/// operations. If `reserve` makes a choice, such as a seat, it has to store the choice in a table of the
+/// service, with [`Sql::transaction`] as the key. With [`confirm_linger`](Self::confirm_linger), several
+/// confirms share an SQL transaction, as those of all holds in one order do.
 pub trait Reservation: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     ///
-    /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a change to all processes before
-    /// initiators use it, and give new fields a default. A version that lacks a field refuses the operation as busy, and leaves a stored
-    /// one to a version that has the field.
+    /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a
+    /// change to all processes before initiators use it, and give new fields a default. A version that lacks
+    /// a field refuses the operation as busy, and leaves a stored one to a version that has the field.
     type Operation: DeserializeOwned + Send + Sync;
 
-    /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set `Operation` to `Vec<u8>`, and return the bytes.
+    /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set
+    /// `Operation` to `Vec<u8>`, and return the bytes.
     ///
     /// # Errors
     ///
-    /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a process can parse it.
+    /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a
+    /// process can parse it.
     fn read(operation: &[u8]) -> Result<Self::Operation, BoxError> {
         Ok(parse_operation(operation)?)
     }
 
-    /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps that can fail belong here.
-    /// It may run before the `confirm` of a transaction that has already committed, and may be retried after a No.
+    /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps
+    /// that can fail belong here. It may run before the `confirm` of a transaction that has already
+    /// committed, and may be retried after a No.
     ///
     /// # Errors
     ///
-    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason indicates
-    /// that a retry may succeed.
+    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a
+    /// deadlock its reason indicates that a retry may succeed.
     fn reserve(
         &self,
         sql: &mut Sql,
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<Vote, BoxError>> + Send;
 
-    /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so takes no gap locks.
+    /// Applies the operation's visible effects. Runs at read committed, whatever the server's default, and so
+    /// takes no gap locks.
     ///
-    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row locks for 30 s, or until
-    /// another process of a shared journal fences it.
+    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row
+    /// locks for 30 s, or until another process of a shared journal fences it.
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed. It must not commit, even in a stored procedure.
-    /// If it does, the branch is set aside for an operator, and no process repeats the method.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not commit,
+    /// even in a stored procedure. If it does, the branch is set aside for an operator, and no process
+    /// repeats the method.
     fn confirm(
         &self,
         sql: &mut Sql,
@@ -104,19 +111,22 @@ pub trait Reservation: Send + Sync + 'static {
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Enables group commit: a [`confirm`](Self::confirm) lingers this long, and up to 16 confirms share an SQL transaction and its forced
-    /// write. 10 ms is a good start. The default, `None`, gives each confirm its own SQL transaction. So does MySQL, on which a batch would
-    /// have to wait for locks.
+    /// Enables group commit: a [`confirm`](Self::confirm) lingers this long, and up to 16 confirms share an
+    /// SQL transaction and its forced write. 10 ms is a good start. The default, `None`, gives each confirm
+    /// its own SQL transaction. So does MySQL, on which a batch would have to wait for locks.
     ///
-    /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely refuses:
+    /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely
+    /// refuses:
     ///
-    /// - The linger delays the visibility of effects, also to `reserve`, and the answer to an initiator that waits for them.
-    /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls back, and its confirms run
-    ///   again individually. Batching backs off while batches keep failing.
-    /// - The confirms of a batch share a session: each starts in the participant's database and role, but sees the variables, temporary
-    ///   tables and prepared statements of the earlier ones.
-    /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds after a rollback or a
-    ///   deadlock, all branches of the batch are set aside, and the process stops batching.
+    /// - The linger delays the visibility of effects, also to `reserve`, and the answer to an initiator that
+    ///   waits for them.
+    /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls
+    ///   back, and its confirms run again individually. Batching backs off while batches keep failing.
+    /// - The confirms of a batch share a session: each starts in the participant's database and role, but
+    ///   sees the variables, temporary tables and prepared statements of the earlier ones.
+    /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds
+    ///   after a rollback or a deadlock, all branches of the batch are set aside, and the process stops
+    ///   batching.
     fn confirm_linger(&self) -> Option<Duration> {
         None
     }
@@ -186,7 +196,8 @@ impl<R: Reservation> Reservations<R> {
         let reserving = reservations::steps::reserve(&mut own, transaction, request);
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.operation_timed_out())? {
-            // The SQL transaction stays open, because the record of the promise and the reservation are committed together.
+            // The SQL transaction stays open, because the record of the promise and the reservation are
+            // committed together.
             Ok(Vote::Yes) if shares_journal => {
                 call.finish(Some(Branch::Held(session, bytes)));
                 let redo = Redo::Reserved.to_bytes();
@@ -238,7 +249,8 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// Tells the operator of a `reserve` that has ended its SQL transaction. No `cancel` follows, so its committed changes stay.
+/// Tells the operator of a `reserve` that has ended its SQL transaction. No `cancel` follows, so its
+/// committed changes stay.
 fn report_if_ended(names: &Names, transaction: TransactionId, failure: &Failure) {
     if let Failure::Ended = failure {
         count_stray_commit(&names.participant);
@@ -293,7 +305,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             };
         }
         let branches = self.database.branches();
-        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts
+        // need no round trip.
         if !branches.is_known(transaction) {
             return Ok(());
         }
@@ -343,8 +356,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             Settlement::Commit => &self.decisions.statements.confirm,
             Settlement::Abort => &self.decisions.statements.cancel,
         };
-        // Both checks are needed: a lost reservation has no stored operation that names its holds, and a reservation of another run may
-        // have holds although this run has not enabled them.
+        // Both checks are needed: a lost reservation has no stored operation that names its holds, and a
+        // reservation of another run may have holds although this run has not enabled them.
         if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             let settle = hold_table::settle(names, transaction, settlement);
             self.database.change(&settle, Params::Empty).await?;

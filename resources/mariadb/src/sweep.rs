@@ -1,4 +1,5 @@
-//! Periodic check of the server: exports the number and age of the promises, and reports those that were lost or have reappeared.
+//! Periodic check of the server: exports the number and age of the promises, and reports those that were lost
+//! or have reappeared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +17,8 @@ use crate::xa_branch::XaBranches;
 pub(crate) trait PromiseSource: Send + Sync + 'static {
     fn database(&self) -> &Database;
 
-    /// Tries to abort every interrupted branch that would keep its locks, and returns the first error. Reservations keep no locks.
+    /// Tries to abort every interrupted branch that would keep its locks, and returns the first error.
+    /// Reservations keep no locks.
     fn abort_interrupted(&self) -> impl Future<Output = Result<(), ResourceError>> + Send {
         async { Ok(()) }
     }
@@ -28,7 +30,8 @@ pub(crate) trait PromiseSource: Send + Sync + 'static {
     fn list_own(&self) -> impl Future<Output = Result<Vec<TransactionId>, ResourceError>> + Send;
 }
 
-/// The source for a participant with reservations. With XA, the source is [`XaBranches`], which owns the `Database`.
+/// The source for a participant with reservations. With XA, the source is [`XaBranches`], which owns the
+/// `Database`.
 impl PromiseSource for Database {
     fn database(&self) -> &Database {
         self
@@ -55,7 +58,8 @@ impl PromiseSource for XaBranches {
     async fn abort_interrupted(&self) -> Result<(), ResourceError> {
         let (branches, run) = (self.database().branches(), self.database().names().incarnation);
         let is_interrupted = |one| branches.interrupted(one).is_some();
-        // Interrupted branches belong to a participant that was stopped in this process, and would keep their locks until the next start.
+        // Interrupted branches belong to a participant that was stopped in this process, and would keep their
+        // locks until the next start.
         abort_interrupted(branches.all_interrupted(), is_interrupted, |one| {
             self.abort(one, run)
         })
@@ -90,8 +94,8 @@ pub(crate) fn spawn_sweeps(source: &Arc<impl PromiseSource>, interval: Duration)
             let Some(source) = source.upgrade() else {
                 return;
             };
-            // Until the participant has started, another process may own the data folder. A query would trigger the takeover, which would
-            // kill that process's connections.
+            // Until the participant has started, another process may own the data folder. A query would
+            // trigger the takeover, which would kill that process's connections.
             if source.database().has_taken_over() {
                 let participant = &source.database().names().participant;
                 let check = || check_promises(&*source, &metrics, &ages);
@@ -122,8 +126,8 @@ async fn check_promises(
     Ok(())
 }
 
-/// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far older than the promise: the
-/// request may be a retry, or the initiator's clock may lag.
+/// When a sweep first listed each promise. `XA RECOVER` gives no time, and the timestamp in an id may be far
+/// older than the promise: the request may be a retry, or the initiator's clock may lag.
 #[derive(Default)]
 struct PromiseAges(Mutex<BTreeMap<TransactionId, Instant>>);
 

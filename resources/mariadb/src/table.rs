@@ -1,7 +1,7 @@
 //! The table of branches, in the service's own database.
 //!
-//! A promise inserts the row of a reservation. After the commit of a reservation or an XA branch the row is a *mark*: it shows that a
-//! missing promise was committed, and not removed by hand.
+//! A promise inserts the row of a reservation. After the commit of a reservation or an XA branch the row is a
+//! *mark*: it shows that a missing promise was committed, and not removed by hand.
 
 use mysql_async::Params;
 use unanimo_participant::TransactionId;
@@ -10,11 +10,12 @@ use crate::names::Names;
 
 pub(crate) const TABLE: &str = "unanimo_branches";
 
-/// An SQL expression for `read_only`, which is a number before MariaDB 12, and a word such as `OFF` from 12 on.
+/// An SQL expression for `read_only`, which is a number before MariaDB 12, and a word such as `OFF` from 12
+/// on.
 pub(crate) const IS_READ_ONLY: &str = "concat(@@read_only) not in ('0', 'OFF')";
 
-/// Adds a reservation with the values of [`reservation`]. The operation is sent as hexadecimal digits, because the server would convert
-/// other values to the character set of the session.
+/// Adds a reservation with the values of [`reservation`]. The operation is sent as hexadecimal digits,
+/// because the server would convert other values to the character set of the session.
 pub(crate) const RESERVE: &str = "insert into unanimo_branches values (?, ?, ?, unhex(?), 0)";
 
 /// The parameters of [`RESERVE`].
@@ -37,8 +38,8 @@ pub(crate) fn insert_mark(names: &Names, transaction: TransactionId) -> String {
     format!("insert into {TABLE} values ('{participant}', '{transaction}', '{incarnation}', null, 1)")
 }
 
-/// Counts a commit, with the values of [`key`]. A retried commit also changes the row, so that it returns only when the first commit is
-/// durable. The reply to the first commit may have been lost.
+/// Counts a commit, with the values of [`key`]. A retried commit also changes the row, so that it returns
+/// only when the first commit is durable. The reply to the first commit may have been lost.
 pub(crate) const COUNT_COMMIT: &str =
     "update unanimo_branches set commits = commits + 1 where participant = ? and transaction = ?";
 
@@ -55,8 +56,8 @@ pub(crate) fn find_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Locks the row of a transaction, if it exists. Fails if another SQL transaction has locked the row, such as the XA branch that inserted
-/// it.
+/// Locks the row of a transaction, if it exists. Fails if another SQL transaction has locked the row, such as
+/// the XA branch that inserted it.
 pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     format!(
         "select 1 from {TABLE} where {} for update nowait",
@@ -64,7 +65,8 @@ pub(crate) fn lock_mark(names: &Names, transaction: TransactionId) -> String {
     )
 }
 
-/// Like [`lock_mark`], for all marks of the participant. `count(*)` would not do, because MySQL may count without locks.
+/// Like [`lock_mark`], for all marks of the participant. `count(*)` would not do, because MySQL may count
+/// without locks.
 pub(crate) fn lock_marks(names: &Names) -> String {
     format!(
         "select max(commits) from {TABLE} where participant = '{}' for update nowait",
@@ -72,15 +74,16 @@ pub(crate) fn lock_marks(names: &Names) -> String {
     )
 }
 
-/// Adds a mark that belongs to no transaction, unless it exists. The next run deletes it with the other marks of this run.
+/// Adds a mark that belongs to no transaction, unless it exists. The next run deletes it with the other marks
+/// of this run.
 pub(crate) fn insert_placeholder(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!("insert ignore into {TABLE} values ('{participant}', '{incarnation}', '{incarnation}', null, 1)")
 }
 
-/// Upserts a dummy mark that belongs to no transaction, so that the commit has to flush the log. Connections use different
-/// rows, because with a binary log a row stays locked during the flush, which would rule out group commit.
-/// `sql_mode = oracle` has no `%` operator.
+/// Upserts a dummy mark that belongs to no transaction, so that the commit has to flush the log. Connections
+/// use different rows, because with a binary log a row stays locked during the flush, which would rule out
+/// group commit. `sql_mode = oracle` has no `%` operator.
 pub(crate) fn touch(names: &Names) -> String {
     let (participant, incarnation) = (names.owner(), names.incarnation);
     format!(
@@ -109,8 +112,8 @@ pub(crate) fn own_reservations(names: &Names) -> String {
     format!("{} and started_by = '{}'", reservations(names), names.incarnation)
 }
 
-/// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when this run started, because their
-/// commits, and no others, may be retried.
+/// Reads a batch of marks of earlier runs. Leaves out the marks of transactions that were unfinished when
+/// this run started, because their commits, and no others, may be retried.
 pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64) -> String {
     let except = match unfinished {
         [] => String::new(),
@@ -123,7 +126,8 @@ pub(crate) fn old_marks(names: &Names, unfinished: &[TransactionId], limit: u64)
     )
 }
 
-/// Deletes the marks of these transactions. Looks up each row by its key, because a scan would wait for the marks of prepared XA branches.
+/// Deletes the marks of these transactions. Looks up each row by its key, because a scan would wait for the
+/// marks of prepared XA branches.
 pub(crate) fn delete_marks(names: &Names, transactions: Vec<String>) -> String {
     delete_by_key(names, TABLE, transactions, "commits > 0")
 }

@@ -42,14 +42,15 @@ impl Xa {
         }
     }
 
-    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of operations.
+    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of
+    /// operations.
     ///
-    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes and the decision is Commit. An error becomes a No
-    /// vote. After a constraint violation the No is final; after a lock timeout or a deadlock its reason indicates that a retry may
-    /// succeed.
+    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes and the decision is
+    /// Commit. An error becomes a No vote. After a constraint violation the No is final; after a lock timeout
+    /// or a deadlock its reason indicates that a retry may succeed.
     ///
-    /// **An operation must change each row that its Yes depends on.** A crash of the server releases the locks on rows that were locked
-    /// (`FOR UPDATE`) but not changed.
+    /// **An operation must change each row that its Yes depends on.** A crash of the server releases the
+    /// locks on rows that were locked (`FOR UPDATE`) but not changed.
     #[must_use]
     pub fn operation<O, F, R>(self, run: F) -> Self
     where
@@ -80,10 +81,12 @@ impl Xa {
         self
     }
 
-    /// Runs the queries of a method that is called within an interactive transaction, and returns their result. Later methods of the
-    /// transaction see the changes of these queries; other transactions see them after the commit.
+    /// Runs the queries of a method that is called within an interactive transaction, and returns their
+    /// result. Later methods of the transaction see the changes of these queries; other transactions see them
+    /// after the commit.
     ///
-    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the enlistment to the request.
+    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the
+    /// enlistment to the request.
     ///
     /// ```no_run
     /// # use tonic::{Request, Response, Status};
@@ -104,7 +107,8 @@ impl Xa {
     ///
     /// # Errors
     ///
-    /// [`JoinError`] describes the effect on the transaction. It can be converted into a status for the caller.
+    /// [`JoinError`] describes the effect on the transaction. It can be converted into a status for the
+    /// caller.
     pub async fn join<T, F, R>(&self, enlistment: &Enlistment, queries: F) -> Result<T, JoinError>
     where
         T: Send + 'static,
@@ -120,7 +124,8 @@ impl Xa {
             })
         }));
         enlistment.join(ticket.operation.clone()).await?;
-        // There is no result if another resource manager received the ticket, because the queries then never ran.
+        // There is no result if another resource manager received the ticket, because the queries then never
+        // ran.
         read.try_recv().map_err(|_| JoinError::Refused {
             reason: "the enlistment belongs to a participant with another resource manager".to_owned(),
         })
@@ -198,7 +203,8 @@ impl ResourceManager for Xa {
             ));
         }
         let prepared = database.recover().await?;
-        // An earlier run may have died between an `XA ROLLBACK` and its flush. This run acknowledges that abort without a statement.
+        // An earlier run may have died between an `XA ROLLBACK` and its flush. This run acknowledges that
+        // abort without a statement.
         database.flush().await?;
         for (transaction, _) in &prepared {
             database.branches().insert_earlier(*transaction);

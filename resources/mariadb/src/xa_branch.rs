@@ -1,11 +1,13 @@
 //! XA branches at the server, from `XA START` to their end.
 //!
-//! On MariaDB a prepared branch stays attached to its connection: an `XA COMMIT` from another connection fails with error 1397, although
-//! `XA RECOVER` lists the branch. If the connection is reset, an `XA COMMIT` from another one returns OK, but commits nothing, and the rows
-//! stay locked until the server restarts. So the preparing connection must either end the branch itself, or be closed before another
-//! connection ends the branch.
+//! On MariaDB a prepared branch stays attached to its connection: an `XA COMMIT` from another connection
+//! fails with error 1397, although `XA RECOVER` lists the branch. If the connection is reset, an `XA COMMIT`
+//! from another one returns OK, but commits nothing, and the rows stay locked until the server restarts. So
+//! the preparing connection must either end the branch itself, or be closed before another connection ends
+//! the branch.
 //!
-//! MySQL detaches the branch at `XA PREPARE`. Its connection returns to the pool at once, and any connection can end the branch.
+//! MySQL detaches the branch at `XA PREPARE`. Its connection returns to the pool at once, and any connection
+//! can end the branch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,8 +122,8 @@ impl XaBranches {
         match self.database.names().flavor {
             Flavor::MariaDb => {
                 call.finish(Some(Branch::Promised(Some(session))));
-                // Called after `finish`, which makes this connection closable. An operation may already be waiting for the pool, because
-                // it found no connection to close.
+                // Called after `finish`, which makes this connection closable. An operation may already be
+                // waiting for the pool, because it found no connection to close.
                 self.detach_one_prepared().await;
             }
             Flavor::MySql => {
@@ -143,8 +145,9 @@ impl XaBranches {
         if !self.end_directly(transaction, "commit", &branch).await {
             self.end_on_other_connection(transaction, "commit", &branch)
                 .await?;
-            // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An OK does not prove the commit
-            // either, because a proxy may have reset the connection that prepared the branch. So only the mark proves the commit.
+            // If the branch is missing, an earlier call has committed it, or it was rolled back by hand. An
+            // OK does not prove the commit either, because a proxy may have reset the connection that
+            // prepared the branch. So only the mark proves the commit.
             if !self.database.rewrite_mark(transaction).await? {
                 self.database.branches().remove(transaction);
                 return Err(ResourceError::promise_lost(format!(
@@ -156,7 +159,8 @@ impl XaBranches {
         Ok(Durable::Already)
     }
 
-    /// Releases all locks and changes of the branch. `prepared_by` is used only if the server does not list the branch.
+    /// Releases all locks and changes of the branch. `prepared_by` is used only if the server does not list
+    /// the branch.
     pub(crate) async fn abort(
         &self,
         transaction: TransactionId,
@@ -171,7 +175,8 @@ impl XaBranches {
             call.finish(None);
             return Ok(());
         }
-        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts
+        // need no round trip.
         if !self.database.branches().is_known(transaction) {
             return Ok(());
         }
@@ -183,13 +188,15 @@ impl XaBranches {
         if !self.end_directly(transaction, "rollback", &xa_id).await {
             let mut prepared = self.database.recover().await?.into_iter();
             let listed = prepared.find(|(listed, _)| *listed == transaction);
-            // The branch may exist although it is not listed: an earlier attempt may have removed its XA id without rolling it back.
+            // The branch may exist although it is not listed: an earlier attempt may have removed its XA id
+            // without rolling it back.
             let prepared_by = listed.map_or(prepared_by, |(_, incarnation)| incarnation);
             let branch = self.database.names().branch(transaction, prepared_by);
             self.end_on_other_connection(transaction, "rollback", &branch)
                 .await?;
         }
-        // The server does not flush an `XA ROLLBACK`, so after a crash the branch would reappear, with its locks.
+        // The server does not flush an `XA ROLLBACK`, so after a crash the branch would reappear, with its
+        // locks.
         self.database.flush().await?;
         self.database.branches().remove(transaction);
         Ok(())
@@ -209,15 +216,16 @@ impl XaBranches {
         session: Session,
     ) -> Result<(), ResourceError> {
         let xa_id = self.xa_id(transaction);
-        // Ignores the error: `XA END` fails if a deadlock has ended the branch, and the rollback still has to run.
+        // Ignores the error: `XA END` fails if a deadlock has ended the branch, and the rollback still has to
+        // run.
         let _ = with_timeout(session.run(&format!("xa end {xa_id}"))).await;
         self.database
             .roll_back(session, &format!("xa rollback {xa_id}"))
             .await
     }
 
-    /// Ends a branch with a single statement whose OK proves the result: on MariaDB that takes the connection that has prepared the
-    /// branch. Returns false if this is not possible.
+    /// Ends a branch with a single statement whose OK proves the result: on MariaDB that takes the connection
+    /// that has prepared the branch. Returns false if this is not possible.
     async fn end_directly(&self, transaction: TransactionId, verb: &str, branch: &str) -> bool {
         let end = format!("xa {verb} {branch}");
         if self.database.names().flavor == Flavor::MySql {
@@ -235,7 +243,8 @@ impl XaBranches {
         false
     }
 
-    /// Ends a branch, if it exists, on a connection that did not prepare it. Returns once the branch's row locks are released.
+    /// Ends a branch, if it exists, on a connection that did not prepare it. Returns once the branch's row
+    /// locks are released.
     async fn end_on_other_connection(
         &self,
         transaction: TransactionId,
@@ -250,7 +259,8 @@ impl XaBranches {
                 Ok(()) | Err(Failure::UnknownBranch) => {}
                 Err(failure) => return Err(failure.into()),
             }
-            // Neither OK nor `XAER_NOTA` proves that the branch has ended. A live branch keeps its mark locked, so this probes that lock.
+            // Neither OK nor `XAER_NOTA` proves that the branch has ended. A live branch keeps its mark
+            // locked, so this probes that lock.
             let mark = table::lock_mark(self.database.names(), transaction);
             let is_locked = match with_timeout(session.rows::<u8>(&mark)).await? {
                 Ok(_) => false,
@@ -284,11 +294,13 @@ impl XaBranches {
         }
     }
 
-    /// Adds a branch to the server's list of XA ids again, after an `XA COMMIT` or `XA ROLLBACK` without effect has removed it.
+    /// Adds a branch to the server's list of XA ids again, after an `XA COMMIT` or `XA ROLLBACK` without
+    /// effect has removed it.
     ///
-    /// Prepares a second branch with the same id, and closes its connection. The id stays on the list, and InnoDB drops the second branch,
-    /// because it has changed nothing. The second branch tries to insert an existing row: if it did not write at all, the server
-    /// would answer the next `XA COMMIT` by rolling back the first branch.
+    /// Prepares a second branch with the same id, and closes its connection. The id stays on the list, and
+    /// InnoDB drops the second branch, because it has changed nothing. The second branch tries to insert an
+    /// existing row: if it did not write at all, the server would answer the next `XA COMMIT` by rolling back
+    /// the first branch.
     async fn reregister_xid(&self, branch: &str) -> Result<(), ResourceError> {
         let insert = table::insert_placeholder(self.database.names());
         let session = self.database.begin_finishing(&insert).await?;
@@ -317,8 +329,8 @@ impl XaBranches {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.database.read::<u32>(&list).await?.is_empty() {
             if Instant::now() > deadline {
-                // Forgets these connections, so that other calls do not wait for them too. Their ids may stay in the process list, because
-                // new connections reuse ids after a restart of the server.
+                // Forgets these connections, so that other calls do not wait for them too. Their ids may stay
+                // in the process list, because new connections reuse ids after a restart of the server.
                 self.closing.remove(&closing);
                 return Err(unavailable(format!(
                     "timed out after {CLOSE_TIMEOUT:?} waiting for MariaDB to close the connections {closing:?}"

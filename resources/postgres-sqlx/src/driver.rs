@@ -1,4 +1,5 @@
-//! Implements the driver interface of `unanimo-postgres` for sqlx. The adapters for both versions of sqlx share this file.
+//! Implements the driver interface of `unanimo-postgres` for sqlx. The adapters for both versions of sqlx
+//! share this file.
 
 use std::error::Error;
 
@@ -39,18 +40,21 @@ impl Driver for Sqlx {
     }
 
     async fn connect(&self, config: &Config, _: bool) -> Result<PgConnection, BoxError> {
-        // sqlx trusts the system's CAs besides the given ones, so without a check of the name any public certificate would pass.
+        // sqlx trusts the system's CAs besides the given ones, so without a check of the name any public
+        // certificate would pass.
         let trust = self.trust.clone().map(|trust| match trust {
             Trust::Issuer(roots) => Trust::IssuerAndName(roots),
             other => other,
         });
-        // sqlx ignores `channel_binding=require`, so the setting is accepted only if a verified certificate authenticates the server.
+        // sqlx ignores `channel_binding=require`, so the setting is accepted only if a verified certificate
+        // authenticates the server.
         let is_verified = matches!(trust, Some(Trust::IssuerAndName(_)));
         if config.get_channel_binding() == ChannelBinding::Require && !is_verified {
             return Err("sqlx does not support channel binding: add sslmode=verify-full, or remove channel_binding=require".into());
         }
-        // sqlx adds `PGOPTIONS` to the `options` of the connection string, whereas these replace it on the library's own connections, which
-        // would then use other tables. The server accepts a setting's name in any case, and with hyphens.
+        // sqlx adds `PGOPTIONS` to the `options` of the connection string, whereas these replace it on the
+        // library's own connections, which would then use other tables. The server accepts a setting's name
+        // in any case, and with hyphens.
         let options = std::env::var("PGOPTIONS").unwrap_or_default();
         if !config.get_options().unwrap_or_default().contains(&options)
             && options
@@ -101,8 +105,8 @@ impl Driver for Sqlx {
     }
 
     fn is_closed(connection: &PgConnection) -> bool {
-        // A failed or dropped `begin` lowers sqlx's transaction depth, which `connect_to` has set to one. The next `begin` on this
-        // connection would then not create a savepoint.
+        // A failed or dropped `begin` lowers sqlx's transaction depth, which `connect_to` has set to one. The
+        // next `begin` on this connection would then not create a savepoint.
         !connection.is_in_transaction()
     }
 
@@ -145,8 +149,8 @@ impl Driver for Sqlx {
     }
 }
 
-/// Finds the server's error, either bare or inside an `sqlx::Error`. Wrappers such as `anyhow` and `#[error(transparent)]` expose only the
-/// bare error.
+/// Finds the server's error, either bare or inside an `sqlx::Error`. Wrappers such as `anyhow` and
+/// `#[error(transparent)]` expose only the bare error.
 fn database_error<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn DatabaseError + 'static)> {
     let bare = error.downcast_ref::<Box<dyn DatabaseError>>().map(Box::as_ref);
     bare.or_else(|| error.downcast_ref::<sqlx::Error>()?.as_database_error())
@@ -172,7 +176,8 @@ async fn connect_to(options: PgConnectOptions, config: &Config) -> Result<PgConn
             return Err("the server does not satisfy the connection string's target_session_attrs".into());
         }
     }
-    // Makes an operation's `begin` create a savepoint. Otherwise its commit would end the branch's transaction.
+    // Makes an operation's `begin` create a savepoint. Otherwise its commit would end the branch's
+    // transaction.
     unanimo_sql::Connection::nest_transactions(&mut connection).await?;
     Ok(connection)
 }

@@ -4,7 +4,8 @@ use sqlx::postgres::PgConnectOptions;
 use sqlx::{AssertSqlSafe, RawSql, raw_sql};
 use unanimo_postgres::BoxError;
 
-/// Whether sqlx checks the server's certificate against `hostaddr` if the connection string has both `host` and `hostaddr`.
+/// Whether sqlx checks the server's certificate against `hostaddr` if the connection string has both `host`
+/// and `hostaddr`.
 pub(crate) const VERIFIES_HOSTADDR: bool = false;
 
 pub(crate) fn parse(url: &str) -> Result<PgConnectOptions, BoxError> {

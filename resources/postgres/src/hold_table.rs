@@ -11,7 +11,8 @@ use crate::names::{Names, literal};
 
 pub(crate) const TABLE: &str = "unanimo_holds";
 
-/// Adds a hold, unless it exists. Returns whether it is new. Fails without the primary key, which a restore adds last.
+/// Adds a hold, unless it exists. Returns whether it is new. Fails without the primary key, which a restore
+/// adds last.
 pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (participant, operation, expires) = (
         literal(&names.owner()),
@@ -24,7 +25,8 @@ pub(crate) fn insert(names: &Names, hold: &HoldId, operation: &[u8], time: Durat
     )
 }
 
-/// Extends a hold. Returns whether its stored operation equals `operation`, or no row if the hold does not exist.
+/// Extends a hold. Returns whether its stored operation equals `operation`, or no row if the hold does not
+/// exist.
 pub(crate) fn renew(names: &Names, hold: &HoldId, operation: &[u8], time: Duration) -> String {
     let (operation, expires) = (hex::encode(operation), expiry_after(time));
     format!(
@@ -38,8 +40,8 @@ fn expiry_after(time: Duration) -> String {
     format!("clock_timestamp() + {microseconds} * interval '1 microsecond'")
 }
 
-/// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction. Disables the statement timeout, because
-/// it must not interrupt a commit that waits for a synchronous standby.
+/// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction. Disables the
+/// statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
 pub(crate) fn before_commit() -> String {
     format!(
         "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null"
@@ -50,7 +52,8 @@ pub(crate) fn delete(names: &Names, hold: &HoldId) -> String {
     format!("delete from {TABLE} where {}", row_condition(names, hold))
 }
 
-/// Locks the hold's row. Reads its operation, the transaction that has promised it, and whether the hold has expired.
+/// Locks the hold's row. Reads its operation, the transaction that has promised it, and whether the hold has
+/// expired.
 pub(crate) fn lock(names: &Names, hold: &HoldId) -> String {
     format!(
         "select encode(operation, 'hex'), transaction, expires <= clock_timestamp() from {TABLE} where {} for update",
@@ -77,7 +80,8 @@ pub(crate) fn clear_promise(names: &Names, holds: &BTreeSet<HoldId>, transaction
     )
 }
 
-/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them to their customer.
+/// Ends the promise of all holds of a transaction that an operator has settled: deletes them, or returns them
+/// to their customer.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Settlement) -> String {
     let condition = format!(
         "participant = {} and transaction = '{transaction}'",
@@ -89,7 +93,8 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, settlement: Sett
     }
 }
 
-/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks again under the lock.
+/// Reads expired holds, the oldest first. Omits promised ones, which could fill the page; the release checks
+/// again under the lock.
 pub(crate) fn overdue(names: &Names, limit: usize) -> String {
     let participant = literal(&names.owner());
     format!(

@@ -18,30 +18,25 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The operation runs in an SQL transaction. It is prepared (`PREPARE TRANSACTION`) before the participant votes Yes, and committed or
-//! rolled back after the decision. `docs/postgres.md` has the required server settings and the limits.
+//! The operation runs in an SQL transaction. It is prepared (`PREPARE TRANSACTION`) before the participant
+//! votes Yes, and committed or rolled back after the decision. `docs/guides/postgres.md` has the required
+//! server settings and the limits.
 //!
-//! For highly contended rows, or a server that does not support prepared transactions, implement [`Reservation`] instead.
+//! For highly contended rows, or a server that does not support prepared transactions, implement
+//! [`Reservation`] instead.
 //!
 //! # Guarantees
 //!
-//! - **A Yes is durable**: the server itself keeps the promise through crashes of the service and of the server.
-//! - **A commit happens once.** A marker row, the *mark*, is committed with the effects. If the prepared transaction is missing, the mark
-//!   shows that it was committed. Without a mark it was rolled back by hand, and the participant reports a lost promise.
-//! - **No orphaned prepared transactions.** The participant finds them within seconds, and applies their decision. With a data folder it
-//!   ends the connections of earlier runs before it accepts requests.
-//! - **Any process may crash** if the participant has no data folder: the other processes commit or abort its promises.
+//! - **A Yes is durable**: the server itself keeps the promise through crashes of the service and of the
+//!   server.
+//! - **A commit happens once.** A marker row, the *mark*, is committed with the effects. If the prepared
+//!   transaction is missing, the mark shows that it was committed. Without a mark it was rolled back by hand,
+//!   and the participant reports a lost promise.
+//! - **No orphaned prepared transactions.** The participant finds them within seconds, and applies their
+//!   decision. With a data folder it ends the connections of earlier runs before it accepts requests.
+//! - **Any process may crash** if the participant has no data folder: the other processes commit or abort its
+//!   promises.
 //! - **Commits never wait for operations**, because they have separate connections.
-
-/// Compiles the examples of `docs/postgres.md` as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/postgres.md")]
-struct Page;
-
-/// Compiles the readme's examples as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
 
 mod branch;
 mod checks;
@@ -81,8 +76,8 @@ pub use unanimo_sql::postgres::tls::{read_key_pair, read_root_pem};
 pub use unanimo_sql::schema::TableError;
 pub use unanimo_sql::{BoxError, ClientCertificate, ClientCertificateError, WrongSetting};
 
-/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It creates them in the current schema.
-/// It may run again, and on the tables of an earlier release.
+/// The SQL for all tables that a participant may use, for an administrator or a service's own migrations. It
+/// creates them in the current schema. It may run again, and on the tables of an earlier release.
 pub fn tables() -> String {
     unanimo_sql::schema::participant_script(unanimo_sql::Dialect::Postgres)
 }

@@ -1,4 +1,5 @@
-//! Limits of the server that all processes of a participant share. If they are too low, votes are No with the reason "busy" under load.
+//! Limits of the server that all processes of a participant share. If they are too low, votes are No with the
+//! reason "busy" under load.
 
 use crate::WrongSetting;
 use crate::options::{DEFAULT_POOLS, PostgresOptions};
@@ -9,7 +10,8 @@ pub(crate) const SLOTS: &str = "max_prepared_transactions";
 /// Connections of a process in addition to its pools: one for journal records, and one for heartbeats.
 const EXTRA_CONNECTIONS: usize = 2;
 
-/// The recommended slots for each connection of operations. A prepared transaction frees its connection, and keeps its slot.
+/// The recommended slots for each connection of operations. A prepared transaction frees its connection, and
+/// keeps its slot.
 const SLOTS_PER_CONNECTION: usize = 8;
 
 /// The server's limits.
@@ -38,8 +40,8 @@ pub(crate) struct ProcessDemand {
 }
 
 impl ProcessDemand {
-    /// Each connection for operations should find a slot. Beyond that the server's slots limit the transactions in doubt, and further votes
-    /// are a retryable No.
+    /// Each connection for operations should find a slot. Beyond that the server's slots limit the
+    /// transactions in doubt, and further votes are a retryable No.
     pub(crate) fn new(options: &PostgresOptions) -> Self {
         Self {
             slots: options.in_flight.min(options.connections),
@@ -57,8 +59,9 @@ impl ProcessDemand {
 }
 
 impl Limits {
-    /// Shrinks the default pools if the server would not admit them, so that two processes fit, as during a deployment. Counts the second
-    /// pool of reservations, because the service has not chosen its kind of promises yet.
+    /// Shrinks the default pools if the server would not admit them, so that two processes fit, as during a
+    /// deployment. Counts the second pool of reservations, because the service has not chosen its kind of
+    /// promises yet.
     pub(crate) fn fit_default_pools(&self, options: &mut PostgresOptions) {
         let of_server = self
             .connections

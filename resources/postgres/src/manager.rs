@@ -1,4 +1,5 @@
-//! The resource manager of services on PostgreSQL: one-shot operations, interactive queries, and reservations.
+//! The resource manager of services on PostgreSQL: one-shot operations, interactive queries, and
+//! reservations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,8 @@ use crate::server::Server;
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// The resource manager of a service with a PostgreSQL database and the driver `D`. Clones share its connections.
+/// The resource manager of a service with a PostgreSQL database and the driver `D`. Clones share its
+/// connections.
 pub struct PostgresManager<D: Driver> {
     database: Arc<Database<D>>,
     operation: Run<D::Connection>,
@@ -59,8 +61,9 @@ impl<D: Driver> PostgresManager<D> {
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] has the remedy for each wrong setting. `max_prepared_transactions = 0` is an error only
-    /// when the participant starts, because [`reservation`](Self::reservation) does not need the setting.
+    /// [`ConnectError`] has the remedy for each wrong setting. `max_prepared_transactions = 0` is an error
+    /// only when the participant starts, because [`reservation`](Self::reservation) does not need the
+    /// setting.
     pub async fn connect(
         url: impl Into<String>,
         participant: &ParticipantOptions,
@@ -93,11 +96,12 @@ impl<D: Driver> PostgresManager<D> {
             with_setup_timeout(check_pooler(&first.connection, options.role.as_deref())).await??;
         }
         let checked = with_setup_timeout(check(&first.connection, &mut options)).await??;
-        // Creates the service's driver here, so that an unsupported connection string is reported before the first operation.
+        // Creates the service's driver here, so that an unsupported connection string is reported before the
+        // first operation.
         let driver = create_driver::<D>(&settings)?;
         let checks_client = target.enable_dead_client_detection(&first).await?;
-        // The first connection is not reused, because it lacks dead-client detection: if this machine failed, its session would stay for
-        // hours.
+        // The first connection is not reused, because it lacks dead-client detection: if this machine failed,
+        // its session would stay for hours.
         drop(first);
         let for_operations = target.connect(&driver).await?;
         let operations = Pool::new(driver, target, options.connections).with_low_priority();
@@ -120,14 +124,15 @@ impl<D: Driver> PostgresManager<D> {
         })
     }
 
-    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of operations.
+    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of
+    /// operations.
     ///
-    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other participants do so as well. A Yes
-    /// without changes counts as `ReadOnly`. An error is a No. A constraint violation is a final No; after a lock conflict, the No's reason
-    /// indicates that a retry may succeed.
+    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other
+    /// participants do so as well. A Yes without changes counts as `ReadOnly`. An error is a No. A constraint
+    /// violation is a final No; after a lock conflict, the No's reason indicates that a retry may succeed.
     ///
-    /// The function is cloned for each operation, with its captured values. If its process or its connection fails, it may run again for
-    /// the same transaction: only its SQL takes effect once.
+    /// The function is cloned for each operation, with its captured values. If its process or its connection
+    /// fails, it may run again for the same transaction: only its SQL takes effect once.
     #[must_use]
     pub fn operation<O, F>(mut self, run: F) -> Self
     where
@@ -148,22 +153,24 @@ impl<D: Driver> PostgresManager<D> {
         self
     }
 
-    /// The resource manager of a service that makes a reservation for each operation, and confirms or cancels it after the decision. It
-    /// does not use prepared transactions.
+    /// The resource manager of a service that makes a reservation for each operation, and confirms or cancels
+    /// it after the decision. It does not use prepared transactions.
     #[must_use]
     pub fn reservation<R: Reservation<D::Connection>>(self, service: R) -> Reservations<R, D> {
         Reservations::new(self.database, service)
     }
 
-    /// Runs the queries of a method that is called within an interactive transaction, and returns their result. Later methods of the
-    /// transaction see the changes of these queries; other transactions see them after the commit.
+    /// Runs the queries of a method that is called within an interactive transaction, and returns their
+    /// result. Later methods of the transaction see the changes of these queries; other transactions see them
+    /// after the commit.
     ///
-    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the enlistment to the request.
-    /// `docs/postgres.md` has an example.
+    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the
+    /// enlistment to the request. `docs/guides/postgres.md` has an example.
     ///
     /// # Errors
     ///
-    /// [`JoinError`] describes the effect on the transaction. It can be converted into a status for the caller.
+    /// [`JoinError`] describes the effect on the transaction. It can be converted into a status for the
+    /// caller.
     pub async fn join<T, F>(&self, enlistment: &Enlistment, queries: F) -> Result<T, JoinError>
     where
         T: Send + 'static,

@@ -1,5 +1,5 @@
-//! The metrics of this crate, in addition to those of the participant. `docs/operations/participant-metrics.md` explains them, and a test
-//! compares that page with this list.
+//! The metrics of this crate, in addition to those of the participant.
+//! `docs/reference/participant-metrics.md` explains them, and a test compares that page with this list.
 
 use std::time::Duration;
 
@@ -87,8 +87,8 @@ mod tests {
     #[test]
     fn the_operations_page_names_exactly_the_exported_metrics() {
         let page = concat!(
-            include_str!("../../../docs/operations/metrics.md"),
-            include_str!("../../../docs/operations/participant-metrics.md")
+            include_str!("../../../docs/reference/metrics.md"),
+            include_str!("../../../docs/reference/participant-metrics.md")
         );
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted

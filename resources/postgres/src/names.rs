@@ -16,8 +16,8 @@ const REDO_FORMAT: u8 = 1;
 pub(crate) struct Incarnation(u32);
 
 impl Incarnation {
-    /// The incarnation that all processes of a participant without a data folder share, because each process may end the prepared
-    /// transactions of the others.
+    /// The incarnation that all processes of a participant without a data folder share, because each process
+    /// may end the prepared transactions of the others.
     pub(crate) const SHARED: Self = Self(0);
 
     pub(crate) fn random() -> Self {
@@ -30,8 +30,8 @@ impl Incarnation {
         Bytes::copy_from_slice(&[REDO_FORMAT, a, b, c, d])
     }
 
-    /// Reads the redo of a promise, which is empty if the participant has no data folder. None if another resource manager or a later
-    /// version wrote it.
+    /// Reads the redo of a promise, which is empty if the participant has no data folder. None if another
+    /// resource manager or a later version wrote it.
     pub(crate) fn of_redo(redo: &[u8]) -> Option<Self> {
         match *redo {
             [REDO_FORMAT, a, b, c, d] => Some(Self(u32::from_be_bytes([a, b, c, d]))),
@@ -67,8 +67,9 @@ impl Names {
         format!("unanimo/{}/", self.owner())
     }
 
-    /// The global identifier of a transaction that `incarnation` prepares, 183 bytes at most (limit: 199). The identifier contains the
-    /// incarnation, so that a run can roll back its own transactions without affecting the promises of other runs.
+    /// The global identifier of a transaction that `incarnation` prepares, 183 bytes at most (limit: 199).
+    /// The identifier contains the incarnation, so that a run can roll back its own transactions without
+    /// affecting the promises of other runs.
     pub(crate) fn prepared(&self, transaction: TransactionId, incarnation: Incarnation) -> String {
         format!("{}{transaction}/{incarnation}", self.prefix())
     }
@@ -86,8 +87,8 @@ impl Names {
         of_participant.split('/').nth(1)?.parse().ok()
     }
 
-    /// Prefix of the `application_name` of every connection of this participant. A long name is truncated, with a hash at its end, so
-    /// that names stay distinct.
+    /// Prefix of the `application_name` of every connection of this participant. A long name is truncated,
+    /// with a hash at its end, so that names stay distinct.
     pub(crate) fn applications(&self) -> String {
         let name = self.owner();
         let fits = APPLICATION_NAME_BYTES - "unanimo///".len() - 2 * 8;

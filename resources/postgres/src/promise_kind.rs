@@ -1,4 +1,5 @@
-//! The two kinds of promises, and the SQL that differs between them. Each kind keeps the marks of its commits in a table of its own.
+//! The two kinds of promises, and the SQL that differs between them. Each kind keeps the marks of its commits
+//! in a table of its own.
 
 use unanimo_participant::TransactionId;
 
@@ -15,7 +16,8 @@ pub(crate) enum PromiseKind {
 }
 
 impl PromiseKind {
-    /// The name of the API method that selects this kind. The shared journal stores this text, so it must not change.
+    /// The name of the API method that selects this kind. The shared journal stores this text, so it must not
+    /// change.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Prepared => "Postgres::operation",
@@ -39,8 +41,8 @@ impl PromiseKind {
         }
     }
 
-    /// A subquery that returns a row if the transaction in this SQL expression has a mark. The `offset` makes the server look up the mark
-    /// by its key, instead of joining the table by a scan.
+    /// A subquery that returns a row if the transaction in this SQL expression has a mark. The `offset` makes
+    /// the server look up the mark by its key, instead of joining the table by a scan.
     pub(crate) fn select_mark(self, names: &Names, transaction: &str) -> String {
         let (table, is_mark, participant) = (self.table(), self.is_mark(), literal(&names.owner()));
         format!(
@@ -48,7 +50,8 @@ impl PromiseKind {
         )
     }
 
-    /// A subquery that returns a row if the transaction in this SQL expression has an open promise in the shared journal.
+    /// A subquery that returns a row if the transaction in this SQL expression has an open promise in the
+    /// shared journal.
     pub(crate) fn select_open_promise(self, names: &Names, transaction: &str) -> String {
         match self {
             Self::Prepared => format!(
@@ -72,7 +75,8 @@ impl PromiseKind {
         ))
     }
 
-    /// Wraps statements that read marks: see [`marks::reading`]. Reservations need no wrapper, because they keep no lock on their table.
+    /// Wraps statements that read marks: see [`marks::reading`]. Reservations need no wrapper, because they
+    /// keep no lock on their table.
     pub(crate) fn reading(self, statements: String) -> String {
         match self {
             Self::Prepared => marks::reading(&statements),

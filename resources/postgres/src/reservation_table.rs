@@ -1,7 +1,7 @@
 //! The table of reservations, in the service's own database.
 //!
-//! A row with an operation is a reservation that waits for its decision. A row without one is a *mark*: it shows that a missing promise
-//! was committed, and not removed by hand.
+//! A row with an operation is a reservation that waits for its decision. A row without one is a *mark*: it
+//! shows that a missing promise was committed, and not removed by hand.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ fn commit() -> String {
     format!("select {FORCE_SYNCHRONOUS_COMMIT}; commit")
 }
 
-/// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
+/// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for
+/// a synchronous standby.
 pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
     let (participant, run, operation) = (literal(&names.owner()), names.incarnation, hex::encode(operation));
     format!(
@@ -39,9 +40,9 @@ pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
 
 /// Updates the row of the open SQL transaction's branch. Fails if the service has ended that transaction.
 ///
-/// An upsert finds the row without a predicate lock. At the serializable level an `update` would lock the index page that all recent ids
-/// share, and unrelated transactions would abort each other. A missing row is inserted with an empty `reserved_by`, and the caller has to
-/// roll it back.
+/// An upsert finds the row without a predicate lock. At the serializable level an `update` would lock the
+/// index page that all recent ids share, and unrelated transactions would abort each other. A missing row is
+/// inserted with an empty `reserved_by`, and the caller has to roll it back.
 fn update_own_row(names: &Names, assignment: &str) -> String {
     format!(
         "insert into {TABLE} as stored values ({}, {OPEN_TRANSACTION_ID}, '', now(), null, '') \
@@ -55,8 +56,8 @@ pub(crate) fn promise(names: &Names, request: RequestHash) -> String {
     update_own_row(names, &format!("request = '{}'", hex::encode(request.as_bytes())))
 }
 
-/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL transaction. Waits for an
-/// uncommitted reservation. If it returns no row, the caller must roll back.
+/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL
+/// transaction. Waits for an uncommitted reservation. If it returns no row, the caller must roll back.
 pub(crate) fn lock(names: &Names) -> String {
     format!(
         "with locked as ({} returning reserved_by, operation) \
@@ -83,7 +84,8 @@ pub(crate) fn settle(names: &Names, transaction: TransactionId, request: Request
     )
 }
 
-/// Ends a reservation whose decision an operator has applied: turns it into a mark, or deletes it with its record in the shared journal.
+/// Ends a reservation whose decision an operator has applied: turns it into a mark, or deletes it with its
+/// record in the shared journal.
 pub(crate) fn end_settled(
     names: &Names,
     transaction: TransactionId,
@@ -101,10 +103,12 @@ pub(crate) fn end_settled(
     format!("begin; {end}; {}", commit())
 }
 
-/// Deletes the reservation with its record in the shared journal. After that another process may promise the transaction again.
+/// Deletes the reservation with its record in the shared journal. After that another process may promise the
+/// transaction again.
 pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
     let record = delete_record(&row_condition(names, transaction), shares_journal);
-    // The mark is a guard against a service that has ended the SQL transaction. It also locates the row: a scan would take predicate locks.
+    // The mark is a guard against a service that has ended the SQL transaction. It also locates the row: a
+    // scan would take predicate locks.
     format!(
         "{}; {} returning set_config('unanimo.row', ctid::text, true); \
          delete from {TABLE} where ctid = current_setting('unanimo.row')::tid{record}",
@@ -126,8 +130,9 @@ pub(crate) fn leave_mark(names: &Names) -> String {
     update_own_row(names, "operation = null")
 }
 
-/// Returns a row if the reservation waits for its decision, and writes the reservation again. The first commit may have been interrupted
-/// while it waited for the synchronous standbys. Committing the new write waits for them again, which also makes the first commit durable.
+/// Returns a row if the reservation waits for its decision, and writes the reservation again. The first
+/// commit may have been interrupted while it waited for the synchronous standbys. Committing the new write
+/// waits for them again, which also makes the first commit durable.
 pub(crate) fn rewrite(names: &Names, transaction: TransactionId) -> String {
     format!(
         "update {TABLE} set reserved_by = reserved_by where {} and operation is not null and {FORCE_SYNCHRONOUS_COMMIT} is not null \
@@ -159,8 +164,8 @@ fn select_undecided(names: &Names) -> String {
     )
 }
 
-/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this run started, because only those
-/// transactions can still get a repeated Commit.
+/// Deletes a batch of marks of earlier runs. Keeps the marks of transactions that were unfinished when this
+/// run started, because only those transactions can still get a repeated Commit.
 pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limit: usize) -> String {
     let (participant, run, unfinished) = (literal(&names.owner()), names.incarnation, array(unfinished));
     format!(
@@ -169,8 +174,8 @@ pub(crate) fn delete_old_marks(names: &Names, unfinished: &[TransactionId], limi
     )
 }
 
-/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the marks are later deleted as marks
-/// of an earlier run.
+/// Deletes the marks of these transactions, with an asynchronous commit. If a crash undoes the commit, the
+/// marks are later deleted as marks of an earlier run.
 pub(crate) fn delete_marks(names: &Names, transactions: &[TransactionId]) -> String {
     let delete = delete_by_key(names, TABLE, transactions);
     format!("begin; {delete} and operation is null; commit")

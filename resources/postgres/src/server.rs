@@ -1,5 +1,5 @@
-//! The participant's own statements: commits, aborts and recovery. They have their own connections, because all connections of operations
-//! may wait for locks that only a commit or an abort releases.
+//! The participant's own statements: commits, aborts and recovery. They have their own connections, because
+//! all connections of operations may wait for locks that only a commit or an abort releases.
 
 use std::time::Duration;
 
@@ -24,8 +24,9 @@ use crate::promise_age::age_seconds;
 use crate::row_key::use_index;
 use crate::scope::Scope;
 
-/// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys. After a timeout the server may
-/// still complete the statement, so the next attempt has to look for its effect.
+/// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys.
+/// After a timeout the server may still complete the statement, so the next attempt has to look for its
+/// effect.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A prepared transaction of this participant at the server.
@@ -52,7 +53,8 @@ pub(crate) struct Server {
     for_heartbeats: Pool<TokioPostgres>,
 }
 
-/// Maximum rows that one statement deletes or returns, so that it does not delay concurrent promises for long.
+/// Maximum rows that one statement deletes or returns, so that it does not delay concurrent promises for
+/// long.
 pub(crate) const BATCH: usize = 10_000;
 
 pub(crate) const READ_ONLY: &str =
@@ -79,7 +81,8 @@ impl Server {
         self.pool.size()
     }
 
-    /// Opens the connection for records in advance, because operations may take the server's last free connections.
+    /// Opens the connection for records in advance, because operations may take the server's last free
+    /// connections.
     pub(crate) async fn connect_for_records(&self) -> Result<(), ConnectionError> {
         self.for_records.open().await
     }
@@ -140,15 +143,17 @@ impl Server {
         Ok(!found.is_empty())
     }
 
-    /// Like [`has_mark`](Self::has_mark), but waits until the commit is as durable as the server's settings require.
+    /// Like [`has_mark`](Self::has_mark), but waits until the commit is as durable as the server's settings
+    /// require.
     pub(crate) async fn rewrite_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let found = self.rows(&marks::rewrite(&self.names, transaction)).await?;
         Ok(!found.is_empty())
     }
 
-    /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this, because an earlier attempt may
-    /// have been interrupted while it waited for the synchronous standbys. A failover would then make the promise reappear. Only a shared
-    /// journal recovers from that, because the promise's record reappears with it.
+    /// Waits until all earlier commits and rollbacks are durable. An abort that finds no promise needs this,
+    /// because an earlier attempt may have been interrupted while it waited for the synchronous standbys. A
+    /// failover would then make the promise reappear. Only a shared journal recovers from that, because the
+    /// promise's record reappears with it.
     pub(crate) async fn flush(&self) -> Result<(), ResourceError> {
         self.rows(&marks::barrier()).await.map(drop)
     }
@@ -181,8 +186,8 @@ impl Server {
         self.rows(&list).await
     }
 
-    /// Kills the connections of this participant's earlier runs. Waits until the server has ended their sessions, because they may still
-    /// execute a `PREPARE TRANSACTION`.
+    /// Kills the connections of this participant's earlier runs. Waits until the server has ended their
+    /// sessions, because they may still execute a `PREPARE TRANSACTION`.
     pub(crate) async fn end_earlier_runs(&self) -> Result<(), ResourceError> {
         let own = literal(&self.names.application());
         let all = self.sessions_named(&self.names.applications());
@@ -190,11 +195,12 @@ impl Server {
             .await
     }
 
-    /// Kills the sessions of another process, without waiting, and returns their number. Uses the connection for heartbeats, because the
-    /// others may be blocked by these sessions.
+    /// Kills the sessions of another process, without waiting, and returns their number. Uses the connection
+    /// for heartbeats, because the others may be blocked by these sessions.
     ///
-    /// Skips commits that are seen waiting for a synchronous standby, because a kill would make them visible before they are
-    /// replicated. Votes and acknowledgements do not rely on this: they wait for the standby themselves.
+    /// Skips commits that are seen waiting for a synchronous standby, because a kill would make them visible
+    /// before they are replicated. Votes and acknowledgements do not rely on this: they wait for the standby
+    /// themselves.
     pub(crate) async fn fence(&self, process: &str) -> Result<usize, ResourceError> {
         let all = self.sessions_named(&self.names.application_of(process));
         Self::terminate(
@@ -210,8 +216,9 @@ impl Server {
         let all = format!("starts_with(application_name, {})", literal(prefix));
         match self.pool.is_pooled() {
             false => all,
-            // Behind a pooler, an idle session keeps the name of its last client, but may already serve another client. The length
-            // restricts the match to sessions with an open branch, because only their names include a session number.
+            // Behind a pooler, an idle session keeps the name of its last client, but may already serve
+            // another client. The length restricts the match to sessions with an open branch, because only
+            // their names include a session number.
             true => format!(
                 "{all} and length(application_name) = {}",
                 self.names.session(0).len()
@@ -232,7 +239,8 @@ impl Server {
             "begin; set local role none; select pid, pg_terminate_backend(pid) {FROM_SESSIONS} and {which}; commit"
         );
         let mut executed = Self::execute_on(pool, &end).await?;
-        // A kill often follows a lost connection, and the same cause may have broken all idle connections of this pool.
+        // A kill often follows a lost connection, and the same cause may have broken all idle connections of
+        // this pool.
         for _ in 0..pool.size() {
             match &executed {
                 Err(error) if is_lost(error) => executed = Self::execute_on(pool, &end).await?,
@@ -250,14 +258,15 @@ impl Server {
         }
     }
 
-    /// Kills the sessions that meet a condition, and waits for their end. Ignores later sessions, because a live process reconnects.
+    /// Kills the sessions that meet a condition, and waits for their end. Ignores later sessions, because a
+    /// live process reconnects.
     async fn end_connections(&self, which: &str) -> Result<(), ResourceError> {
         let killed = Self::terminate(&self.pool, which).await?.join(", ");
         if killed.is_empty() {
             return Ok(());
         }
-        // A session that is committing ends only after the write to the disk. `pg_terminate_backend` could wait itself, but checks only
-        // every 100 ms.
+        // A session that is committing ends only after the write to the disk. `pg_terminate_backend` could
+        // wait itself, but checks only every 100 ms.
         let deadline = Instant::now() + TIMEOUT;
         let left = format!("select pid {FROM_SESSIONS} and {which} and pid in ({killed})");
         while !self.rows(&left).await?.is_empty() {
@@ -293,8 +302,8 @@ impl Server {
         Self::execute_on(&self.pool, sql).await
     }
 
-    /// Like [`rows`](Self::rows), but on the connection for heartbeats. If a heartbeat had to wait for commits, it could be so late that
-    /// this process counts as dead.
+    /// Like [`rows`](Self::rows), but on the connection for heartbeats. If a heartbeat had to wait for
+    /// commits, it could be so late that this process counts as dead.
     pub(crate) async fn send_heartbeat(&self, heartbeat: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
         let answer = Self::execute_on(&self.for_heartbeats, heartbeat).await?;
         answer.map_err(|error| match has_code(&error, &SqlState::UNDEFINED_COLUMN) {
@@ -306,11 +315,11 @@ impl Server {
         })
     }
 
-    /// Runs a statement in autocommit mode on the connection for promise records. Without a pooler, the statement is prepared once for each
-    /// connection.
+    /// Runs a statement in autocommit mode on the connection for promise records. Without a pooler, the
+    /// statement is prepared once for each connection.
     ///
-    /// Promise records have their own connection, because branches would hold their locks for longer if their records queued behind
-    /// commits.
+    /// Promise records have their own connection, because branches would hold their locks for longer if their
+    /// records queued behind commits.
     pub(crate) async fn query(
         &self,
         sql: &str,
@@ -335,8 +344,9 @@ impl Server {
         Ok(queried)
     }
 
-    /// Runs a statement that leaves no transaction open. Fails on a read-only server, and closes the connection, because only a new
-    /// connection can reach the primary. The data of a read-only server may be stale, and a standby lists no prepared transactions at all.
+    /// Runs a statement that leaves no transaction open. Fails on a read-only server, and closes the
+    /// connection, because only a new connection can reach the primary. The data of a read-only server may be
+    /// stale, and a standby lists no prepared transactions at all.
     async fn execute_on(pool: &Pool<TokioPostgres>, sql: &str) -> Result<QueryResult, ResourceError> {
         let lease = Self::take(pool).await?;
         // Unlike a query, `show` takes no snapshot, so the statement can still set its isolation level.
@@ -348,7 +358,8 @@ impl Server {
                 Ok(Ok(rows.into_iter().skip(1).collect()))
             }
             Ok(_) => Err(unavailable(READ_ONLY)),
-            // After an error in statements that start with `begin`, a transaction may be open. Other statements leave none open.
+            // After an error in statements that start with `begin`, a transaction may be open. Other
+            // statements leave none open.
             Err(error) if is_read_only(&error) || sql.starts_with("begin") => Ok(Err(error)),
             Err(error) => {
                 lease.release();
@@ -368,11 +379,13 @@ impl Server {
             Err(NoConnection::Busy) => return Err(unavailable("timed out waiting for a free connection")),
             Err(NoConnection::Failed(error)) => return Err(unavailable(error)),
         };
-        // Does not change the settings behind a pooler, where `check_pooler` has verified that there is no statement timeout.
+        // Does not change the settings behind a pooler, where `check_pooler` has verified that there is no
+        // statement timeout.
         if lease.is_new && !lease.is_pooled {
-            // If the statement timeout interrupted a commit that waits for a synchronous standby, the server would report success. The
-            // database user's default isolation level is meant for operations, so it is overridden: above `read committed`, two processes
-            // that write records concurrently would get serialisation failures.
+            // If the statement timeout interrupted a commit that waits for a synchronous standby, the server
+            // would report success. The database user's default isolation level is meant for operations, so
+            // it is overridden: above `read committed`, two processes that write records concurrently would
+            // get serialisation failures.
             let set = format!(
                 "set statement_timeout = 0; set default_transaction_isolation = 'read committed'; {}; {}",
                 marks::KEEP_SYNCHRONOUS_COMMIT,

@@ -1,8 +1,9 @@
 //! Refuses a server that could lose a commit that it has confirmed, or keep changes that were rolled back.
 //!
-//! Every user of the layer relies on both: a participant's vote, an acknowledged message and a stored response each promise that a commit
-//! stays. What a session can override, such as PostgreSQL's `synchronous_commit`, is overridden instead. A service that accepts the loss, as
-//! on a test server, names the setting or the table in the environment variable [`ACCEPT`].
+//! Every user of the layer relies on both: a participant's vote, an acknowledged message and a stored
+//! response each promise that a commit stays. What a session can override, such as PostgreSQL's
+//! `synchronous_commit`, is overridden instead. A service that accepts the loss, as on a test server, names
+//! the setting or the table in the environment variable [`ACCEPT`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -49,8 +50,9 @@ const REMEDIES: [(&str, &str); 3] = [
 #[error("unsupported server settings: {}", join_settings(.0))]
 pub struct UnsafeServer(pub Vec<WrongSetting>);
 
-/// The check of the servers that one pool connects to. After a failover that is another server, so each connection checks the settings. The
-/// tables are checked until they have passed once, because listing them is slow in a large database.
+/// The check of the servers that one pool connects to. After a failover that is another server, so each
+/// connection checks the settings. The tables are checked until they have passed once, because listing them
+/// is slow in a large database.
 #[derive(Default)]
 pub struct ServerCheck {
     has_safe_tables: AtomicBool,

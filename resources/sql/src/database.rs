@@ -21,8 +21,8 @@ pub trait Database: Send + Sync + 'static {
     /// The server cannot be reached, or refuses the connection.
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, BoxError>> + Send;
 
-    /// Whether each connection has its own server session, for a driver whose connections [cannot tell](Connection::owns_session). A pool
-    /// asks once.
+    /// Whether each connection has its own server session, for a driver whose connections [cannot
+    /// tell](Connection::owns_session). A pool asks once.
     ///
     /// # Errors
     ///
@@ -47,10 +47,11 @@ impl<D: Database> Database for Arc<D> {
 /// A statement with its parameters.
 pub type Step<'a> = (&'static str, &'a [Value<'a>]);
 
-/// A connection that begins and commits its own SQL transactions. Dropping it rolls back what is not committed.
+/// A connection that begins and commits its own SQL transactions. Dropping it rolls back what is not
+/// committed.
 pub trait Connection: Sql + 'static {
-    /// Whether this connection has its own server session, so that session settings persist. Behind a pooler, connections share
-    /// sessions.
+    /// Whether this connection has its own server session, so that session settings persist. Behind a pooler,
+    /// connections share sessions.
     fn owns_session(&self) -> bool {
         false
     }
@@ -65,8 +66,8 @@ pub trait Connection: Sql + 'static {
     /// Begins an SQL transaction.
     fn begin(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Commits. Returns an error if a statement of the transaction has failed, even on servers that roll back in that case but report
-    /// success.
+    /// Commits. Returns an error if a statement of the transaction has failed, even on servers that roll back
+    /// in that case but report success.
     fn commit(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send;
 
     /// Rolls back, even after a failed statement.
@@ -74,20 +75,21 @@ pub trait Connection: Sql + 'static {
         async move { self.execute("rollback", &[]).await.map(drop) }
     }
 
-    /// Clears the cache of prepared statements, which a migration may have invalidated. Also works after a failed statement. The default is
-    /// for drivers that replace such a statement themselves.
+    /// Clears the cache of prepared statements, which a migration may have invalidated. Also works after a
+    /// failed statement. The default is for drivers that replace such a statement themselves.
     fn forget_statements(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
     }
 
-    /// Makes the driver's own `begin` open a savepoint from here on, so that a handler that uses the driver's transaction API cannot commit
-    /// the enclosing transaction. Call this method outside of a transaction, before each handler. The default is for drivers that do not
-    /// count open transactions.
+    /// Makes the driver's own `begin` open a savepoint from here on, so that a handler that uses the driver's
+    /// transaction API cannot commit the enclosing transaction. Call this method outside of a transaction,
+    /// before each handler. The default is for drivers that do not count open transactions.
     fn nest_transactions(&mut self) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
     }
 
-    /// Runs statements in order, and returns the first error. A driver may pipeline them, so later ones may run after a failure.
+    /// Runs statements in order, and returns the first error. A driver may pipeline them, so later ones may
+    /// run after a failure.
     fn execute_all(&mut self, statements: &[Step<'_>]) -> impl Future<Output = Result<(), BoxError>> + Send {
         async move {
             for &(statement, values) in statements {
@@ -97,14 +99,16 @@ pub trait Connection: Sql + 'static {
         }
     }
 
-    /// On MariaDB and MySQL, discards the session's variables, temporary tables and locks (`COM_RESET_CONNECTION`), and repeats the set-up
-    /// of the login. Returns false if the driver cannot, as by default. Then each transaction that is lent to a service's code costs a login.
+    /// On MariaDB and MySQL, discards the session's variables, temporary tables and locks
+    /// (`COM_RESET_CONNECTION`), and repeats the set-up of the login. Returns false if the driver cannot, as
+    /// by default. Then each transaction that is lent to a service's code costs a login.
     fn reset_session(&mut self) -> impl Future<Output = Result<bool, BoxError>> + Send {
         async { Ok(false) }
     }
 
-    /// Begins an SQL transaction, executes `statements` in it, and returns what [`Sql::execute`] would for each. A driver may pipeline
-    /// them, so they must change nothing: they may run although the `begin` has failed. Drop the connection after an error.
+    /// Begins an SQL transaction, executes `statements` in it, and returns what [`Sql::execute`] would for
+    /// each. A driver may pipeline them, so they must change nothing: they may run although the `begin` has
+    /// failed. Drop the connection after an error.
     fn begin_with(
         &mut self,
         statements: &[(&'static str, &[Value<'_>])],
@@ -112,8 +116,8 @@ pub trait Connection: Sql + 'static {
         begin_in_steps(self, statements)
     }
 
-    /// Executes the last statement of an SQL transaction, and commits if it succeeds. A driver may pipeline both.
-    /// Drop the connection after an error.
+    /// Executes the last statement of an SQL transaction, and commits if it succeeds. A driver may pipeline
+    /// both. Drop the connection after an error.
     fn commit_with(
         &mut self,
         statement: &'static str,
@@ -149,7 +153,8 @@ pub(crate) async fn begin_in_steps<C: Connection + ?Sized>(
     Ok(rows)
 }
 
-/// Joins the leading statements without parameters, which a driver can send as one text. Also returns the other statements.
+/// Joins the leading statements without parameters, which a driver can send as one text. Also returns the
+/// other statements.
 #[allow(dead_code, reason = "each driver is behind a feature")]
 pub(crate) fn split_script<'a, 'b>(statements: &'a [Step<'b>]) -> (Option<String>, &'a [Step<'b>]) {
     let plain = statements.iter().take_while(|(_, values)| values.is_empty());

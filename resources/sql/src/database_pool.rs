@@ -18,15 +18,16 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 /// Bounds the wait for a connection. Callers have shorter timeouts of their own.
 const MAX_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A first statement for sessions on MariaDB. With its default isolation level a locking read or a delete locks the gaps between rows, and
-/// transactions that insert into them would wait or deadlock.
+/// A first statement for sessions on MariaDB. With its default isolation level a locking read or a delete
+/// locks the gaps between rows, and transactions that insert into them would wait or deadlock.
 pub const READ_COMMITTED: &str = "set session transaction isolation level read committed";
 
-/// A first statement for sessions on PostgreSQL. Serializable reads would fail at the rows of branches in doubt, and abort the service's
-/// transactions.
+/// A first statement for sessions on PostgreSQL. Serializable reads would fail at the rows of branches in
+/// doubt, and abort the service's transactions.
 pub const POSTGRES_READ_COMMITTED: &str = "set default_transaction_isolation = 'read committed'";
 
-/// Returns a row for each session of this user and database that has waited for a synchronous standby for more than a second.
+/// Returns a row for each session of this user and database that has waited for a synchronous standby for
+/// more than a second.
 const SELECT_STALLED: &str = "select from pg_stat_activity where wait_event = 'SyncRep' and usename = session_user \
                               and datname = current_database() and query_start < now() - interval '1 second'";
 
@@ -46,7 +47,8 @@ struct DatabaseDialer<D> {
     database: D,
     /// The first statement of each session on MariaDB.
     mariadb: &'static str,
-    /// Whether the pool overrides PostgreSQL's default isolation level. A pool that runs a service's transactions must not.
+    /// Whether the pool overrides PostgreSQL's default isolation level. A pool that runs a service's
+    /// transactions must not.
     is_read_committed: bool,
     /// Maximum connections.
     size: usize,
@@ -88,8 +90,9 @@ impl<D: Database> DatabasePool<D> {
         Self::with_isolation(database, size, mariadb, false, &[])
     }
 
-    /// A pool for this library's own statements. Its sessions default to read committed, except PostgreSQL sessions behind a pooler, which
-    /// may share them with the service. It opens no connection while one of `tables` is unfit for use.
+    /// A pool for this library's own statements. Its sessions default to read committed, except PostgreSQL
+    /// sessions behind a pooler, which may share them with the service. It opens no connection while one of
+    /// `tables` is unfit for use.
     pub fn read_committed(database: D, size: usize, tables: &'static [&'static Schema]) -> Self {
         Self::with_isolation(database, size, READ_COMMITTED, true, tables)
     }
@@ -115,7 +118,8 @@ impl<D: Database> DatabasePool<D> {
     ///
     /// # Errors
     ///
-    /// The server cannot be reached or refuses the connection, could lose commits, its synchronous standby is down, or all connections stay in use.
+    /// The server cannot be reached or refuses the connection, could lose commits, its synchronous standby is
+    /// down, or all connections stay in use.
     pub async fn take(&self) -> Result<DatabaseLease<D::Connection>, BoxError> {
         let permit = self.0.permit(Instant::now() + MAX_WAIT).await;
         let lease = self
@@ -132,8 +136,8 @@ impl<D: Database> DatabasePool<D> {
             && !connection.owns_session()
     }
 
-    /// Takes a connection for statements that must run at read committed, but need not share a transaction. Return it with
-    /// [`finish`](Self::finish).
+    /// Takes a connection for statements that must run at read committed, but need not share a transaction.
+    /// Return it with [`finish`](Self::finish).
     pub async fn start(&self) -> Result<DatabaseLease<D::Connection>, BoxError> {
         let mut lease = self.take().await?;
         if self.needs_transaction(&lease.connection) {
@@ -142,7 +146,8 @@ impl<D: Database> DatabasePool<D> {
         Ok(lease)
     }
 
-    /// Commits the transaction that [`start`](Self::start) may have begun, and returns the connection to the pool.
+    /// Commits the transaction that [`start`](Self::start) may have begun, and returns the connection to the
+    /// pool.
     pub async fn finish(&self, mut lease: DatabaseLease<D::Connection>) -> Result<(), BoxError> {
         if self.needs_transaction(&lease.connection) {
             lease.connection.commit().await?;
@@ -163,8 +168,8 @@ impl<D: Database> DatabasePool<D> {
         .await
     }
 
-    /// As [`query`](Self::query), but always in one round trip, possibly at the server's default isolation level. Only for tables that a
-    /// service's transactions do not write.
+    /// As [`query`](Self::query), but always in one round trip, possibly at the server's default isolation
+    /// level. Only for tables that a service's transactions do not write.
     pub async fn query_directly(
         &self,
         query: &'static Statement,
@@ -197,14 +202,15 @@ impl<D: Database> DatabasePool<D> {
     }
 }
 
-/// Fails while at least `size` commits wait for a synchronous standby. The session of such a commit outlives its connection,
-/// so abandoned calls would use up PostgreSQL's connections.
+/// Fails while at least `size` commits wait for a synchronous standby. The session of such a commit outlives
+/// its connection, so abandoned calls would use up PostgreSQL's connections.
 pub(crate) async fn check_standbys(connection: &mut impl Connection, size: usize) -> Result<(), BoxError> {
     if connection.dialect() != Dialect::Postgres {
         return Ok(());
     }
     connection.begin().await?;
-    // Switches to the login user, because the current role may be unable to see the wait events of that user's sessions.
+    // Switches to the login user, because the current role may be unable to see the wait events of that
+    // user's sessions.
     connection.execute("set local role none", &[]).await?;
     // Ignores an error, because an administrator may have revoked access to `pg_stat_activity`.
     let stalled = connection.execute(SELECT_STALLED, &[]).await.unwrap_or_default();
@@ -219,8 +225,9 @@ pub(crate) async fn check_standbys(connection: &mut impl Connection, size: usize
     .into())
 }
 
-/// Begins a transaction in which each statement sees what the previous owner of a lock has committed, whatever the database's default
-/// isolation level. On MariaDB the session has to begin with [`READ_COMMITTED`]. For use within [`with_default_timeout`].
+/// Begins a transaction in which each statement sees what the previous owner of a lock has committed,
+/// whatever the database's default isolation level. On MariaDB the session has to begin with
+/// [`READ_COMMITTED`]. For use within [`with_default_timeout`].
 pub async fn begin_read_committed(sql: &mut impl Connection) -> Result<(), BoxError> {
     sql.begin().await?;
     if sql.dialect() == Dialect::Postgres {
@@ -230,11 +237,12 @@ pub async fn begin_read_committed(sql: &mut impl Connection) -> Result<(), BoxEr
     limit_server_waits(sql, TIMEOUT).await
 }
 
-/// Makes PostgreSQL roll back the open transaction once it has been idle for this long. TCP keepalive does not detect a paused process,
-/// and a service's own driver may not enable it. Does nothing on MariaDB, where the timeout is a setting of the session.
+/// Makes PostgreSQL roll back the open transaction once it has been idle for this long. TCP keepalive does
+/// not detect a paused process, and a service's own driver may not enable it. Does nothing on MariaDB, where
+/// the timeout is a setting of the session.
 ///
-/// Also sets a lock timeout if there is none. Without a client check the server keeps waiting for a lock after the caller has closed the
-/// connection, so each retry would leave another session behind.
+/// Also sets a lock timeout if there is none. Without a client check the server keeps waiting for a lock
+/// after the caller has closed the connection, so each retry would leave another session behind.
 pub async fn limit_server_waits(sql: &mut impl Connection, timeout: Duration) -> Result<(), BoxError> {
     if sql.dialect() == Dialect::Postgres {
         let milliseconds = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX).to_string();

@@ -1,16 +1,20 @@
 //! The SQL layer under Unanimo's participants, outbox, consumers, sagas and HTTP keys.
 //!
-//! All of them run the library's statements, and a service's own, on connections to the service's database. This crate has what they share:
+//! All of them run the library's statements, and a service's own, on connections to the service's database.
+//! This crate has what they share:
 //!
-//! - [`Sql`], [`Connection`] and [`Database`] are the interface to a driver, and each supported driver implements them behind a feature.
-//! - The modules `postgres` and `mariadb` open the library's own connections: they parse connection strings, set up TLS, and dial.
+//! - [`Sql`], [`Connection`] and [`Database`] are the interface to a driver, and each supported driver
+//!   implements them behind a feature.
+//! - The modules `postgres` and `mariadb` open the library's own connections: they parse connection strings,
+//!   set up TLS, and dial.
 //! - [`Pool`] bounds the connections, and never reuses one whose state is unknown.
-//! - [`check`] refuses a server that could lose commits, [`loan`] lends a transaction to a service's code, and [`redact`] keeps the data of
-//!   rows out of errors.
+//! - [`check`] refuses a server that could lose commits, [`loan`] lends a transaction to a service's code,
+//!   and [`redact`] keeps the data of rows out of errors.
 //! - [`schema`] migrates and checks the library's own tables.
 //!
-//! The crate is internal: services name `unanimo-postgres`, `unanimo-mariadb`, `unanimo-messages` or `unanimo-http`, which re-export what
-//! they need. It knows nothing of the commit protocol, so a service that only sends messages compiles neither gRPC nor a journal.
+//! The crate is internal: services name `unanimo-postgres`, `unanimo-mariadb`, `unanimo-messages` or
+//! `unanimo-http`, which re-export what they need. It knows nothing of the commit protocol, so a service that
+//! only sends messages compiles neither gRPC nor a journal.
 
 pub mod check;
 mod database;

@@ -1,7 +1,8 @@
 //! Keeps the data of rows out of logs, dead letters and the reasons that initiators get.
 //!
-//! Servers quote data when they refuse it: `Failing row contains (…)`, `Duplicate entry 'name@example.org'`, `invalid input syntax for type
-//! integer: "…"`. What remains here is the error's code, and the constraint or column. The texts that a service raises itself stay.
+//! Servers quote data when they refuse it: `Failing row contains (…)`, `Duplicate entry 'name@example.org'`,
+//! `invalid input syntax for type integer: "…"`. What remains here is the error's code, and the constraint or
+//! column. The texts that a service raises itself stay.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -18,7 +19,8 @@ pub fn redacted_chain(error: &(dyn Error + 'static)) -> String {
     redact_text(&text)
 }
 
-/// A message of PostgreSQL with this `SQLSTATE`, without data. Constraint violations have theirs in the detail, which is a separate field.
+/// A message of PostgreSQL with this `SQLSTATE`, without data. Constraint violations have theirs in the
+/// detail, which is a separate field.
 pub fn postgres_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
     match state.starts_with("22") && message.contains(['"', ':']) {
         true => format!("invalid value ({state})").into(),
@@ -42,7 +44,8 @@ pub fn mariadb_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
     }
 }
 
-/// Removes PostgreSQL's details and MariaDB's duplicate entries, which can be recognised without the error's type.
+/// Removes PostgreSQL's details and MariaDB's duplicate entries, which can be recognised without the error's
+/// type.
 fn redact_text(text: &str) -> String {
     // The detail is the last part of the message that matters, and its data may span lines.
     // The second form is that of `Debug`, as in the panic of an `unwrap`.

@@ -1,4 +1,5 @@
-//! The interface to the driver of a service: the calls that an outbox and an inbox make within the service's SQL transaction.
+//! The interface to the driver of a service: the calls that an outbox and an inbox make within the service's
+//! SQL transaction.
 
 use std::error::Error;
 
@@ -10,14 +11,14 @@ pub trait Sql: Send {
     /// The SQL dialect of the server.
     fn dialect(&self) -> Dialect;
 
-    /// The id of this branch's distributed transaction, if the connection stores it. None on PostgreSQL, where the statements read it from
-    /// the session setting `unanimo.transaction`.
+    /// The id of this branch's distributed transaction, if the connection stores it. None on PostgreSQL,
+    /// where the statements read it from the session setting `unanimo.transaction`.
     fn transaction_id(&self) -> Option<String> {
         None
     }
 
-    /// Runs a statement, and returns the number of changed rows. Parameters are `$1`, `$2` … on PostgreSQL, and `?` on MariaDB.
-    /// Drivers that can prepare the statement do so once for each connection.
+    /// Runs a statement, and returns the number of changed rows. Parameters are `$1`, `$2` … on PostgreSQL,
+    /// and `?` on MariaDB. Drivers that can prepare the statement do so once for each connection.
     fn execute(
         &mut self,
         statement: &'static str,

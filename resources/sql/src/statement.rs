@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use crate::sql::Dialect;
 
-/// A PostgreSQL expression that replaces `synchronous_commit = off` until the end of the transaction. The consumer acknowledges a message
-/// after the commit, so a crash must not undo that commit.
+/// A PostgreSQL expression that replaces `synchronous_commit = off` until the end of the transaction. The
+/// consumer acknowledges a message after the commit, so a crash must not undo that commit.
 pub const FORCE_SYNCHRONOUS_COMMIT: &str = "set_config('synchronous_commit', \
      coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)";
 
@@ -20,7 +20,8 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// The placeholders have to be `$1`, `$2` … in this order, each once, because MariaDB's placeholders are positional (`?`).
+    /// The placeholders have to be `$1`, `$2` … in this order, each once, because MariaDB's placeholders are
+    /// positional (`?`).
     pub const fn new(postgres: &'static str) -> Self {
         Self::per_dialect(postgres, postgres)
     }
@@ -35,7 +36,8 @@ impl Statement {
         }
     }
 
-    /// As [`new`](Self::new), for an insert or an update. If it changes a row, its transaction uses [`FORCE_SYNCHRONOUS_COMMIT`].
+    /// As [`new`](Self::new), for an insert or an update. If it changes a row, its transaction uses
+    /// [`FORCE_SYNCHRONOUS_COMMIT`].
     pub const fn durable(postgres: &'static str) -> Self {
         Self {
             postgres,

@@ -22,7 +22,8 @@ impl fmt::Display for WrongSetting {
     }
 }
 
-/// Joins the settings for an error message. Adds a hint if a remedy has a statement that managed servers forbid.
+/// Joins the settings for an error message. Adds a hint if a remedy has a statement that managed servers
+/// forbid.
 pub fn join_settings(settings: &[WrongSetting]) -> String {
     let settings: Vec<String> = settings.iter().map(ToString::to_string).collect();
     let joined = settings.join("; ");

@@ -21,7 +21,8 @@ pub(crate) struct Arguments {
     /// Also write an HTML page with charts.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["single", "retained", "bank"])]
     pub(crate) html: Option<PathBuf>,
-    /// Where the banks keep their accounts. With a database, compare transactions with the same SQL without a coordinator.
+    /// Where the banks keep their accounts. With a database, compare transactions with the same SQL without a
+    /// coordinator.
     #[arg(long, value_name = "STORAGE", default_value = "journal")]
     pub(crate) bank: Storage,
     #[command(flatten)]
@@ -35,7 +36,8 @@ pub(crate) struct Arguments {
     /// Measure only the most important points, within two minutes.
     #[arg(long, conflicts_with_all = ["single", "retained"])]
     pub(crate) quick: bool,
-    /// Number of turns at each point, instead of 5. With a database and without --quick, three times as many are run.
+    /// Number of turns at each point, instead of 5. With a database and without --quick, three times as many
+    /// are run.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
@@ -45,8 +47,8 @@ pub(crate) struct Arguments {
     /// Measure one payment mode only, for profiling.
     #[arg(long, value_name = "MODE")]
     only: Option<PaymentMode>,
-    /// A/B comparison: measure one mode (transactions, unless --only names another) alternately with this build and the given
-    /// one.
+    /// A/B comparison: measure one mode (transactions, unless --only names another) alternately with this
+    /// build and the given one.
     #[arg(long, value_name = "BINARY")]
     pub(crate) against: Option<PathBuf>,
     /// With --against: number of measurements of each build.

@@ -6,7 +6,8 @@ use clap::{Args, ValueEnum};
 pub(crate) use unanimo_harness::ServerError as DatabaseError;
 use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 
-/// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot for each.
+/// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot
+/// for each.
 pub(crate) const IN_FLIGHT: usize = 1024;
 
 /// Where the banks keep their accounts.
@@ -44,7 +45,8 @@ pub enum DatabaseUrl {
     MariaDb(String),
 }
 
-/// The database server of a bank. It runs with its default durability settings, so its commits are forced writes.
+/// The database server of a bank. It runs with its default durability settings, so its commits are forced
+/// writes.
 #[derive(Debug)]
 pub(crate) enum DatabaseServer {
     Postgres(PostgresServer),

@@ -29,8 +29,8 @@ pub struct Floor {
 }
 
 impl Floor {
-    /// The lower bound of a transaction's latency, in microseconds: a forced write at the participants, one at the coordinator, and three
-    /// sequential calls.
+    /// The lower bound of a transaction's latency, in microseconds: a forced write at the participants, one
+    /// at the coordinator, and three sequential calls.
     pub(crate) fn transaction_us(self) -> f64 {
         2.0 * self.fdatasync + 3.0 * self.echo
     }

@@ -1,8 +1,9 @@
 //! The cost of transactions, compared with the same changes without them.
 //!
-//! For every measured point (a combination of load and cluster size), the module `world` starts coordinators and banks as separate
-//! processes. `load` makes payments in alternating modes: as plain calls to the banks, and as transactions. `figures` computes the
-//! throughput, latency and resource usage of each mode. Figures are reported only if the balances add up at the end.
+//! For every measured point (a combination of load and cluster size), the module `world` starts coordinators
+//! and banks as separate processes. `load` makes payments in alternating modes: as plain calls to the banks,
+//! and as transactions. `figures` computes the throughput, latency and resource usage of each mode. Figures
+//! are reported only if the balances add up at the end.
 
 mod bank;
 mod cluster;

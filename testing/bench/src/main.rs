@@ -28,7 +28,8 @@ type AnyError = Box<dyn std::error::Error>;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let log = open_log(arguments.command.is_some());
-    // Uses the same runtime configuration as a `unanimo` node. The processes share the CPUs, so no process needs a worker for each CPU.
+    // Uses the same runtime configuration as a `unanimo` node. The processes share the CPUs, so no process
+    // needs a worker for each CPU.
     let runtime = unanimo_coordinator::runtime();
     let result = runtime.map_err(AnyError::from).and_then(|runtime| {
         runtime.block_on(async {
@@ -55,7 +56,8 @@ async fn serve(command: Command) -> Result<(), AnyError> {
 }
 
 async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
-    // Installs the signal handler before the run starts, so that an interrupted run can stop its child processes.
+    // Installs the signal handler before the run starts, so that an interrupted run can stop its child
+    // processes.
     let interrupted = until_terminated()?;
     // Dropping the future ends the processes and removes their data.
     tokio::select! {

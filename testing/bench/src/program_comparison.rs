@@ -1,7 +1,7 @@
 //! A/B comparison of two builds of this program, measured alternately.
 //!
-//! The other build may be an earlier version, so both run as child processes. Each gets `--json` and the flags that select a single point,
-//! such as `--only`.
+//! The other build may be an earlier version, so both run as child processes. Each gets `--json` and the
+//! flags that select a single point, such as `--only`.
 
 use std::fmt;
 use std::io;
@@ -259,7 +259,8 @@ mod tests {
              echo '{figures}'\n",
             calls = folder.join("calls").display(),
         );
-        // A shell writes the file. If this process had it open for writing while another test forks, running it would fail (`ETXTBSY`).
+        // A shell writes the file. If this process had it open for writing while another test forks, running
+        // it would fail (`ETXTBSY`).
         let write = r#"printf %s "$1" >"$0" && chmod 755 "$0""#;
         let written = std::process::Command::new("sh")
             .args(["-c", write])

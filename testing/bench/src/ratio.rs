@@ -26,8 +26,8 @@ impl Ratio {
     pub(crate) fn of(ratios: impl Iterator<Item = f64>) -> Self {
         let mut ratios: Vec<f64> = ratios.collect();
         ratios.sort_by(f64::total_cmp);
-        // The quartiles are the medians of the two halves. With an odd count, the middle element belongs to neither half, unless it is
-        // the only one.
+        // The quartiles are the medians of the two halves. With an odd count, the middle element belongs to
+        // neither half, unless it is the only one.
         let half = if ratios.len() == 1 { 1 } else { ratios.len() / 2 };
         let (lower, upper) = (&ratios[..half], &ratios[ratios.len() - half..]);
         Self {

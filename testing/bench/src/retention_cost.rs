@@ -28,7 +28,8 @@ pub struct RetentionCost {
     pub added_mib: f64,
     /// Transactions a second.
     pub per_second: f64,
-    /// Transactions a second of a new cluster, measured alternately with the cluster that retains the decisions.
+    /// Transactions a second of a new cluster, measured alternately with the cluster that retains the
+    /// decisions.
     pub per_second_new: f64,
     /// Time until a restarted follower has caught up, in seconds.
     pub restart_seconds: f64,

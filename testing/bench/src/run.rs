@@ -25,8 +25,9 @@ pub struct Plan {
     pub turns: Turns,
     /// Whether to add an open-loop measurement, at half the throughput measured with 64 in flight.
     pub open_loop: bool,
-    /// Number of groups into which the points are split. Each group starts by comparing single transactions with the hardware floor. This
-    /// spreads that comparison over the run, because other load can disturb a machine for minutes.
+    /// Number of groups into which the points are split. Each group starts by comparing single transactions
+    /// with the hardware floor. This spreads that comparison over the run, because other load can disturb a
+    /// machine for minutes.
     pub groups: NonZeroUsize,
     /// Whether each group also compares transactions of ten members with those of two.
     pub members: bool,
@@ -195,7 +196,8 @@ pub async fn run(
     })
 }
 
-/// Checks that payments were acknowledged after forced writes. Applies only at 1 in flight, where group commit has no effect.
+/// Checks that payments were acknowledged after forced writes. Applies only at 1 in flight, where group
+/// commit has no effect.
 fn check_forced(mode: PaymentMode, figures: &Figures) -> Result<(), RunError> {
     let syncs = figures.syncs;
     if syncs < 1.0 {

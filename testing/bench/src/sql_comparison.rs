@@ -1,4 +1,5 @@
-//! For banks that use a database: compares Unanimo transactions with running the same SQL without a coordinator.
+//! For banks that use a database: compares Unanimo transactions with running the same SQL without a
+//! coordinator.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -29,8 +30,8 @@ pub struct SqlComparison {
 /// The headline figures. Each ratio is the median of all turns.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SqlSummary {
-    /// Throughput of transactions, relative to payments that the databases prepare and commit without a coordinator, 16 in
-    /// flight.
+    /// Throughput of transactions, relative to payments that the databases prepare and commit without a
+    /// coordinator, 16 in flight.
     pub ratio_prepared_16: f64,
     /// Like `ratio_prepared_16`, with 64 in flight.
     pub ratio_prepared_64: f64,
@@ -38,7 +39,8 @@ pub struct SqlSummary {
     pub ratio_plain_16: f64,
     /// Like `ratio_plain_16`, with 64 in flight.
     pub ratio_plain_64: f64,
-    /// Median latency of a single transaction, relative to two concurrent plain SQL transactions, one at each bank.
+    /// Median latency of a single transaction, relative to two concurrent plain SQL transactions, one at each
+    /// bank.
     pub ratio_latency_1: f64,
     /// Forced writes of a database for each promise.
     pub forced_writes_per_promise: f64,
@@ -70,7 +72,8 @@ pub enum SqlComparisonError {
     PromiseWrites(BoxError),
 }
 
-/// Counts the forced writes of promises, then measures the three modes at each concurrency. `progress` receives progress messages.
+/// Counts the forced writes of promises, then measures the three modes at each concurrency. `progress`
+/// receives progress messages.
 pub async fn measure(
     settings: &ClusterSettings,
     plan: &Plan,

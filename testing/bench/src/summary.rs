@@ -14,7 +14,8 @@ use crate::{Figures, Floor, MembersTurn, Pace, PaymentMode, PointResult, SingleT
 pub struct Summary {
     /// Throughput of transactions, relative to plain calls, 256 in flight.
     pub ratio_throughput_256: Option<f64>,
-    /// Median latency of a single transaction, relative to two forced writes and three calls, median of all turns.
+    /// Median latency of a single transaction, relative to two forced writes and three calls, median of all
+    /// turns.
     pub ratio_latency_1: Option<f64>,
     /// Raft entries for each transaction, 256 in flight.
     pub raft_entries_per_commit_256: Option<f64>,
@@ -40,8 +41,8 @@ pub struct Summary {
     pub longest_beyond_election_ms: Option<f64>,
     /// The hardware floor, medians of all turns.
     pub floor_us: Floor,
-    /// CPU steal as a share of the demanded CPU time. A high value makes the figures unreliable, especially those measured with one payment
-    /// in flight.
+    /// CPU steal as a share of the demanded CPU time. A high value makes the figures unreliable, especially
+    /// those measured with one payment in flight.
     pub stolen_share: Option<f64>,
 }
 
@@ -86,7 +87,8 @@ fn ratio(of: Option<f64>, to: Option<f64>) -> Option<f64> {
     Some(of? / to?)
 }
 
-/// The figures of a mode at the point that has the given `in_flight` and `members`, three coordinators and no hot account.
+/// The figures of a mode at the point that has the given `in_flight` and `members`, three coordinators and no
+/// hot account.
 pub(crate) fn find(
     measured: &[PointResult],
     mode: PaymentMode,

@@ -40,8 +40,8 @@ fn each_payment_mode_reports_figures_and_removes_its_data() {
         ("unanimo", Some("--tls")),
         ("interactive", Some("--tls")),
     ] {
-        // Tries up to three times, because a disk that stalls for longer than the voting timeout makes the cluster refuse a payment, and a
-        // broken connection ends the run.
+        // Tries up to three times, because a disk that stalls for longer than the voting timeout makes the
+        // cluster refuse a payment, and a broken connection ends the run.
         let mut runs = (0..3).filter_map(|_| measure(data.path(), mode, tls));
         let figures = runs.find(|figures| figures["refused"] == 0);
         let figures = figures.unwrap_or_else(|| panic!("{mode}: every run failed or had refused payments"));
@@ -118,8 +118,8 @@ fn compare_with_sql(bank: &str) {
     let server =
         lines.map(|line| line.unwrap()["processes"]["bank-00-server"]["cpu_seconds_per_1000"].as_f64());
     assert!(server.flatten().sum::<f64>() > 0.0, "{text}");
-    // The figure may be above 1, because the server's few background writes count, too. It may be below 1, because a background write may
-    // flush a promise, which then needs no forced write of its own.
+    // The figure may be above 1, because the server's few background writes count, too. It may be below 1,
+    // because a background write may flush a promise, which then needs no forced write of its own.
     let forced = summary["forced_writes_per_promise"].as_f64().unwrap();
     assert!((0.9..1.5).contains(&forced), "{summary}");
     let left = std::fs::read_dir(data.path()).unwrap().count();

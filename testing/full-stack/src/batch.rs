@@ -1,5 +1,5 @@
-//! Runs many seeds, each in its own process: tokio numbers tasks per process, and the order in which a crash closes connections
-//! depends on these numbers, so a shared process would not be deterministic.
+//! Runs many seeds, each in its own process: tokio numbers tasks per process, and the order in which a crash
+//! closes connections depends on these numbers, so a shared process would not be deterministic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -14,7 +14,8 @@ use crate::Seeds;
 use crate::outcome::Outcome;
 use crate::plan::Fault;
 
-/// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its event.
+/// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its
+/// event.
 const COUNTERS: [&str; 37] = [
     "another_request_refused",
     "outcome_queried",

@@ -1,10 +1,13 @@
-//! A simulated database server, which keeps the accounts and the shared journal of a participant without a data folder.
+//! A simulated database server, which keeps the accounts and the shared journal of a participant without a
+//! data folder.
 //!
-//! It behaves like PostgreSQL under the adapter. Work belongs to the connection of one process, and locks its transaction id. A promise is
-//! durable, and belongs to no process. A commit is visible at once, but durable only with the next forced write, so a restart turns it
-//! back into a promise. Each restart begins a generation, which serves nothing until the cluster has confirmed it.
+//! It behaves like PostgreSQL under the adapter. Work belongs to the connection of one process, and locks its
+//! transaction id. A promise is durable, and belongs to no process. A commit is visible at once, but durable
+//! only with the next forced write, so a restart turns it back into a promise. Each restart begins a
+//! generation, which serves nothing until the cluster has confirmed it.
 //!
-//! The server is no host of the network: a process that is cut off from the coordinators and its peers still reaches it.
+//! The server is no host of the network: a process that is cut off from the coordinators and its peers still
+//! reaches it.
 
 mod log;
 mod session;
@@ -125,7 +128,8 @@ impl Database {
         server.begin_generation();
     }
 
-    /// Closes the connections of a killed process. After a power loss they stay open until another process fences them.
+    /// Closes the connections of a killed process. After a power loss they stay open until another process
+    /// fences them.
     pub(crate) fn disconnect(&self, host: &str) {
         self.lock().disconnect(|process| *process.0 == *host);
     }

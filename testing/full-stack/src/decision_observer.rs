@@ -1,6 +1,6 @@
-//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and no crash may revoke the
-//! decision. A reported outcome has to be on the disks of a quorum, and a Commit requires a durable Prepared record at every member that
-//! writes.
+//! Checks decisions where they are made: a transaction is decided once any node has applied its record, and
+//! no crash may revoke the decision. A reported outcome has to be on the disks of a quorum, and a Commit
+//! requires a durable Prepared record at every member that writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -59,8 +59,8 @@ impl DecisionObserver {
         self.lock().get(&transaction).cloned()
     }
 
-    /// Called when a process receives or acts on an outcome. Checks that the outcome matches the decision, and is on the disks of a quorum
-    /// (R2).
+    /// Called when a process receives or acts on an outcome. Checks that the outcome matches the decision,
+    /// and is on the disks of a quorum (R2).
     pub(crate) fn check_received(&self, host: &str, transaction: TransactionId, commit: bool) {
         let decision = self.get(transaction);
         if decision.as_ref().map(Decision::is_commit) != Some(commit) {
@@ -87,7 +87,8 @@ impl DecisionObserver {
         lock(&self.visible).insert((transaction, participant.to_owned()));
     }
 
-    /// Called when an initiator hears of a commit. Checks that it has been visible at each writing member that the answer does not name.
+    /// Called when an initiator hears of a commit. Checks that it has been visible at each writing member
+    /// that the answer does not name.
     pub(crate) fn check_visible(&self, transaction: TransactionId, unapplied: &Members) {
         let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
         for name in writers {
@@ -100,7 +101,8 @@ impl DecisionObserver {
         }
     }
 
-    /// Checks that each writing member of a committed transaction has a durable record with the transaction's id (R3).
+    /// Checks that each writing member of a committed transaction has a durable record with the transaction's
+    /// id (R3).
     fn check_promised(&self, transaction: TransactionId) {
         let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
         let has_promised = |name: &&String| {

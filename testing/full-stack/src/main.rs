@@ -25,7 +25,8 @@ use unanimo_coordinator::{LogFormat, log_to};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Runs the real coordinator and participant on a simulated network and simulated disks, deterministically from seeds.
+/// Runs the real coordinator and participant on a simulated network and simulated disks, deterministically
+/// from seeds.
 #[derive(Debug, Parser)]
 #[command(name = "unanimo-full-stack", version)]
 struct Arguments {

@@ -39,7 +39,8 @@ pub(crate) struct Plan {
     /// Duration of the phase in which faults are injected.
     pub(crate) fault_phase: Duration,
     pub(crate) faults: Vec<ScheduledFault>,
-    /// The coordinator whose membership marker fails to sync. The marker is written only once, when the cluster forms.
+    /// The coordinator whose membership marker fails to sync. The marker is written only once, when the
+    /// cluster forms.
     pub(crate) marker_sync_fails_on: Option<String>,
     /// Whether all machines lose power after the faults.
     pub(crate) power_loss_at_end: bool,
@@ -153,7 +154,8 @@ impl Plan {
         let mut rng = SeededRng::new(seed, "plan");
         let milliseconds = Duration::from_millis;
         let heartbeat_ms = *rng.pick(&[60, 100, 100]);
-        // Bounds the latency, because a heartbeat's round trip, including a sync, has to fit into three quarters of the heartbeat interval.
+        // Bounds the latency, because a heartbeat's round trip, including a sync, has to fit into three
+        // quarters of the heartbeat interval.
         let slowest = rng.between(2, heartbeat_ms / 5);
         let mut plan = Self {
             seed,
@@ -225,8 +227,8 @@ impl Plan {
         (1..=self.initiators).map(|number| format!("i{number}")).collect()
     }
 
-    /// The shortest time for which the nodes retain a transaction: the window minus the sum of all forward clock jumps. That sum bounds the
-    /// error of cluster time, which is never ahead of a majority's clocks.
+    /// The shortest time for which the nodes retain a transaction: the window minus the sum of all forward
+    /// clock jumps. That sum bounds the error of cluster time, which is never ahead of a majority's clocks.
     pub(crate) fn min_retention(&self) -> Duration {
         let ahead = |planned: &ScheduledFault| match planned.fault {
             Fault::ClockJump { by_ms, .. } => u64::try_from(by_ms).unwrap_or_default(),
@@ -238,7 +240,8 @@ impl Plan {
 
     fn draw_faults(&self) -> Vec<ScheduledFault> {
         let mut rng = SeededRng::new(self.seed, "faults");
-        // Each run omits some kinds of faults, so that each kind is also tested in the absence of other kinds.
+        // Each run omits some kinds of faults, so that each kind is also tested in the absence of other
+        // kinds.
         let kinds: Vec<&str> = Fault::KINDS
             .into_iter()
             .filter(|_| rng.with_probability(60))
@@ -321,7 +324,8 @@ impl Plan {
                 most_ms: rng.between(50, 400),
             },
             "clock_jump" => {
-                // A clock that is ahead by more than the retention window would move the watermark past all new ids.
+                // A clock that is ahead by more than the retention window would move the watermark past all
+                // new ids.
                 let short = self.window.as_secs() == SHORT_WINDOW_SECONDS;
                 let farthest = if short { 2_000 } else { 300_000 };
                 let far = rng.between(100, farthest) as i64;

@@ -21,8 +21,8 @@ use crate::outcome::Outcome;
 use crate::plan::Plan;
 use crate::run_checker::{OpenItems, RunChecker};
 
-/// Simulated time limit for resolving everything after the faults. It covers an election, the backoff of all retries, and the keepalive
-/// timeout. Most runs need far less.
+/// Simulated time limit for resolving everything after the faults. It covers an election, the backoff of all
+/// retries, and the keepalive timeout. Most runs need far less.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Real-time limit of one simulated millisecond, which detects a busy loop.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(40);
@@ -30,7 +30,8 @@ const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(40);
 /// Panics of this process, which runs a single simulation on one thread.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// Runs and checks the plan of this seed. Call at most once per process, because clocks and panics are global.
+/// Runs and checks the plan of this seed. Call at most once per process, because clocks and panics are
+/// global.
 pub(crate) fn run(
     seed: u64,
     print_trace: bool,
@@ -203,7 +204,8 @@ impl Run {
         !self.notes.has_violations()
     }
 
-    /// Runs until everything is resolved. Returns false after a violation; exceeding `RECOVERY_TIMEOUT` counts as one.
+    /// Runs until everything is resolved. Returns false after a violation; exceeding `RECOVERY_TIMEOUT`
+    /// counts as one.
     fn until_settled(&mut self, when: &str, is_settled: impl Fn(&Self) -> bool) -> bool {
         let since = self.testbed.elapsed();
         let mut unsettled = OpenItems::default();

@@ -34,8 +34,8 @@ fn the_trace_is_the_same_byte_for_byte() {
     assert_eq!(lines(&one), lines(&other));
 }
 
-/// h2 forgets reset streams after a second, so a slow run would differ if h2 read the real time. The sleeps below do not wait for a
-/// condition: they slow the run down in real time.
+/// h2 forgets reset streams after a second, so a slow run would differ if h2 read the real time. The sleeps
+/// below do not wait for a condition: they slow the run down in real time.
 #[test]
 fn a_run_is_independent_of_the_machines_speed() {
     use std::time::Duration;

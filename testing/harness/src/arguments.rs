@@ -1,4 +1,5 @@
-//! The command lines of coordinators and participants, for programs that run their own executable as child processes.
+//! The command lines of coordinators and participants, for programs that run their own executable as child
+//! processes.
 
 use std::path::Path;
 

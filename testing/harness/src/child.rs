@@ -70,7 +70,8 @@ impl ChildProcess {
             .args(words)
             .args(&self.program.arguments)
             .envs(options.environment.iter().cloned())
-            // The kernel closes this pipe when the parent exits, which makes the child exit (see `exit_with_parent`).
+            // The kernel closes this pipe when the parent exits, which makes the child exit (see
+            // `exit_with_parent`).
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -90,8 +91,8 @@ impl ChildProcess {
         Ok(())
     }
 
-    /// Like [`kill`](Self::kill), but the process must be running, or have received SIGKILL already. Returns the exit status if the process
-    /// had already exited for another reason.
+    /// Like [`kill`](Self::kill), but the process must be running, or have received SIGKILL already. Returns
+    /// the exit status if the process had already exited for another reason.
     pub(crate) fn kill_running(&mut self) -> io::Result<Option<ExitStatus>> {
         let status = match std::mem::replace(&mut self.state, State::Stopped) {
             State::Stopped => return Err(not_running()),

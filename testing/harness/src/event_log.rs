@@ -2,15 +2,16 @@
 //!
 //! A record survives `kill -9` once `append` has returned. The file is never synced.
 //!
-//! A kill can tear a record, because Linux ends the write of a dying process at a page boundary. Another process may append
-//! directly after the fragment, so each record has a start marker, and the reader skips fragments.
+//! A kill can tear a record, because Linux ends the write of a dying process at a page boundary. Another
+//! process may append directly after the fragment, so each record has a start marker, and the reader skips
+//! fragments.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// The start marker of a record. The released version of `bank-transfer` writes no marker, and reads this `+` as the sign of a timestamp. A
-/// fragment directly before a line without a marker is not detected.
+/// The start marker of a record. The released version of `bank-transfer` writes no marker, and reads this `+`
+/// as the sign of a timestamp. A fragment directly before a line without a marker is not detected.
 const START: char = '+';
 const END: char = '\n';
 
@@ -39,7 +40,8 @@ impl EventLog {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, error));
         }
         let line = format!("{START}{record}{END}");
-        // After a short write the whole record is written again, because `write_all` could put the remainder after another writer's record.
+        // After a short write the whole record is written again, because `write_all` could put the remainder
+        // after another writer's record.
         loop {
             match (&self.0).write(line.as_bytes())? {
                 0 => return Err(io::ErrorKind::WriteZero.into()),

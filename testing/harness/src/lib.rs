@@ -1,14 +1,17 @@
-//! Coordinators and participants as processes of this machine, for the examples, the benchmark and the fault tests.
+//! Coordinators and participants as processes of this machine, for the examples, the benchmark and the fault
+//! tests.
 //!
-//! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them, and kills those still running
-//! when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`] is the configuration of a coordinator node. [`Certificates`]
-//! runs `unanimo cert` for a cluster. Usually a program runs its own executable as child processes: [`open_log`] and [`exit_with_parent`]
-//! are for its `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process has recorded, even
-//! if the process is killed.
+//! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them,
+//! and kills those still running when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`]
+//! is the configuration of a coordinator node. [`Certificates`] runs `unanimo cert` for a cluster. Usually a
+//! program runs its own executable as child processes: [`open_log`] and [`exit_with_parent`] are for its
+//! `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process
+//! has recorded, even if the process is killed.
 //!
-//! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a private broker:
-//! [`KafkaBroker`], [`NatsServer`], [`PubSubServer`], [`RabbitMqServer`], [`RedisServer`] or [`SqsServer`]. A [`PrometheusServer`] scrapes
-//! the metrics of the processes, and a [`DebeziumServer`] streams a database's changes to Kafka.
+//! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a
+//! private broker: [`KafkaBroker`], [`NatsServer`], [`PubSubServer`], [`RabbitMqServer`], [`RedisServer`] or
+//! [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes, and a [`DebeziumServer`]
+//! streams a database's changes to Kafka.
 //!
 //! Left out: status queries and fault injection.
 

@@ -14,11 +14,12 @@ const INTERRUPTED: u8 = 130;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// The `main` of an example: runs as one of its child processes, or runs the whole demonstration in a new folder.
+/// The `main` of an example: runs as one of its child processes, or runs the whole demonstration in a new
+/// folder.
 ///
-/// `demonstrate` starts the processes with their data in that folder, and returns whether the example's final audit passes. After an error
-/// or a failed audit the exit code is 1, and the folder is kept. A signal drops the future of `demonstrate`, and that drop must end the
-/// processes.
+/// `demonstrate` starts the processes with their data in that folder, and returns whether the example's final
+/// audit passes. After an error or a failed audit the exit code is 1, and the folder is kept. A signal drops
+/// the future of `demonstrate`, and that drop must end the processes.
 pub async fn run_example<Role>(
     name: &str,
     role: Option<Role>,
@@ -72,8 +73,8 @@ async fn run_parent(
     })
 }
 
-/// Opens the log on standard error. A child process has the log filter of `unanimo`; its parent logs errors only, because its standard
-/// error is a terminal. `RUST_LOG` overrides both.
+/// Opens the log on standard error. A child process has the log filter of `unanimo`; its parent logs errors
+/// only, because its standard error is a terminal. `RUST_LOG` overrides both.
 pub fn open_log(is_child: bool) -> LogOutput {
     let log = LogOutput::open();
     let filter = if is_child { LOG_FILTER } else { "error" };

@@ -77,7 +77,8 @@ impl PortBlock {
         self.first + 1 + index
     }
 
-    /// Returns the listener that reserves the block, for an owner that serves on it. The block's other ports follow the listener's port.
+    /// Returns the listener that reserves the block, for an owner that serves on it. The block's other ports
+    /// follow the listener's port.
     pub fn into_listener(self) -> TcpListener {
         self.claim
     }
@@ -87,8 +88,9 @@ fn bind(port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// Fails if a port is in use. The probe does not listen, because a child forked by another thread may hold the socket until `exec`. With
-/// `SO_REUSEADDR`, only a listening socket keeps a server from binding the port.
+/// Fails if a port is in use. The probe does not listen, because a child forked by another thread may hold
+/// the socket until `exec`. With `SO_REUSEADDR`, only a listening socket keeps a server from binding the
+/// port.
 fn probe(port: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;

@@ -9,14 +9,15 @@ use nix::unistd::Pid;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Kills a process and its children, and waits for them to exit. Does nothing if the process has already exited.
+/// Kills a process and its children, and waits for them to exit. Does nothing if the process has already
+/// exited.
 pub(crate) fn kill_tree(process: &mut Child, timeout: Duration) -> io::Result<()> {
     if let Ok(Some(_)) = process.try_wait() {
         return Ok(());
     }
     let deadline = Instant::now() + timeout;
-    // Stops the process first, so that it cannot start another child. The loop waits for the stop, because the process may still run
-    // briefly on another CPU.
+    // Stops the process first, so that it cannot start another child. The loop waits for the stop, because
+    // the process may still run briefly on another CPU.
     kill(Pid::from_raw(process.id().cast_signed()), Signal::SIGSTOP)?;
     while state_of(process.id()).is_some_and(|(state, _)| !["T", "Z", "X"].contains(&state.as_str())) {
         pause_before_poll(deadline, "the process did not stop after SIGSTOP")?;

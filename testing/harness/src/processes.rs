@@ -15,8 +15,8 @@ use crate::{NodeConfig, ProcessError, Program, StartOptions, coordinator_argumen
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Processes with their logs and data in one folder, each named after its role. Dropping the set kills the processes and waits for them to
-/// exit.
+/// Processes with their logs and data in one folder, each named after its role. Dropping the set kills the
+/// processes and waits for them to exit.
 #[derive(Debug)]
 pub struct Processes<R> {
     folder: PathBuf,
@@ -56,8 +56,8 @@ impl<R: Copy + Ord + Display> Processes<R> {
         }
     }
 
-    /// Writes the configuration file of a coordinator node with default settings, and returns the node's arguments. `addresses` lists all
-    /// nodes in order of their ids, starting with node 1.
+    /// Writes the configuration file of a coordinator node with default settings, and returns the node's
+    /// arguments. `addresses` lists all nodes in order of their ids, starting with node 1.
     pub fn coordinator_arguments(
         &self,
         role: R,
@@ -110,7 +110,8 @@ impl<R: Copy + Ord + Display> Processes<R> {
         self.act(role, "kill", ChildProcess::kill)
     }
 
-    /// Sends SIGKILL to all these processes, and then waits for their exits. Each has to be running: an earlier exit is an error.
+    /// Sends SIGKILL to all these processes, and then waits for their exits. Each has to be running: an
+    /// earlier exit is an error.
     pub fn kill_together(&mut self, roles: &[R]) -> Result<(), ProcessError> {
         for &role in roles {
             self.check_one(role)?;
@@ -184,7 +185,8 @@ impl<R: Copy + Ord + Display> Processes<R> {
         }
     }
 
-    /// Polls until `poll` succeeds. The error of `poll` names the missing condition. Fails if a process exits first.
+    /// Polls until `poll` succeeds. The error of `poll` names the missing condition. Fails if a process exits
+    /// first.
     pub async fn wait_until_ready<T>(
         &mut self,
         within: Duration,

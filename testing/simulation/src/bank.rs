@@ -1,4 +1,5 @@
-//! The resource manager: one account. Held money is unavailable to other transactions, and each commit is applied once.
+//! The resource manager: one account. Held money is unavailable to other transactions, and each commit is
+//! applied once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Coverage counters: situations and faults that a large set of runs has to contain. A counter at zero shows a gap in the runs' coverage.
+//! Coverage counters: situations and faults that a large set of runs has to contain. A counter at zero shows
+//! a gap in the runs' coverage.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

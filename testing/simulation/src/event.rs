@@ -29,8 +29,8 @@ pub(crate) enum Conclusion {
     Refused(crate::message::RefusalReason),
     /// Timed out before any attempt was sent. Neither this call nor an earlier one has started anything.
     NotStarted,
-    /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster time, perhaps by days. The outcome
-    /// is unknown.
+    /// Timed out after every attempt was refused. The last refusal was for an id that is ahead of cluster
+    /// time, perhaps by days. The outcome is unknown.
     Premature,
     /// The id has expired: the outcome is permanently unknown.
     Expired,
@@ -56,7 +56,8 @@ pub(crate) enum Event<'a> {
     Outdated {
         node: Node,
     },
-    /// The participant's disk was replaced: if `old`, by an old copy whose journal ends at `end`; otherwise by its newest disk.
+    /// The participant's disk was replaced: if `old`, by an old copy whose journal ends at `end`; otherwise
+    /// by its newest disk.
     DiskReplaced {
         node: Node,
         end: u64,
@@ -158,7 +159,8 @@ pub(crate) enum Event<'a> {
         request_hash: RequestHash,
         vote: &'a Vote,
     },
-    /// The number of transactions in flight at a coordinator, or of branches in flight at a participant, with its limit.
+    /// The number of transactions in flight at a coordinator, or of branches in flight at a participant, with
+    /// its limit.
     Load {
         node: Node,
         count: u64,
@@ -199,7 +201,8 @@ pub(crate) enum Event<'a> {
         transaction: TransactionId,
         what: ResourceCall,
         result: String,
-        /// Whether the call is a commit that was applied before. `changed` is whether the commit has changed the account.
+        /// Whether the call is a commit that was applied before. `changed` is whether the commit has changed
+        /// the account.
         repeated: bool,
         changed: bool,
         balance: i64,

@@ -24,7 +24,8 @@ pub(crate) enum KeyUser {
 }
 
 impl Key {
-    /// The key's number, and whether `Other` uses it. Two uses of a key refer to the same transaction if these values are equal.
+    /// The key's number, and whether `Other` uses it. Two uses of a key refer to the same transaction if
+    /// these values are equal.
     pub(crate) fn owned(self) -> (u64, bool) {
         (self.number, self.caller == KeyUser::Other)
     }

@@ -60,8 +60,8 @@ impl World {
                 self.initiators[node_index].stage = Stage::Requesting;
             }
             RequestKind::Interactive { moves, .. } => {
-                // Skips the call if shrinking has removed one of its participants, because the later stages would still call that
-                // participant.
+                // Skips the call if shrinking has removed one of its participants, because the later stages
+                // would still call that participant.
                 if moves.is_empty() || moves.iter().any(|(member, _)| *member >= number) {
                     return;
                 }
@@ -77,8 +77,8 @@ impl World {
         self.attempt(node_index);
     }
 
-    /// The earlier call that may have started the transaction, from the client library's point of view. The library knows whether the
-    /// application has just generated the id.
+    /// The earlier call that may have started the transaction, from the client library's point of view. The
+    /// library knows whether the application has just generated the id.
     fn earlier_call(&self, kind: &RequestKind, id: Option<TransactionId>) -> EarlierCall {
         let is_new = id.is_none() || self.initiators.iter().all(|other| other.id != id);
         match kind {
@@ -286,7 +286,8 @@ impl World {
         self.attempt(node_index);
     }
 
-    /// An operation has failed, may have failed, or was lost in a restart: the transaction can only be aborted.
+    /// An operation has failed, may have failed, or was lost in a restart: the transaction can only be
+    /// aborted.
     fn abort_joining(&mut self, node_index: usize) {
         self.initiators[node_index].stage = Stage::Aborting;
         self.attempt(node_index);
@@ -377,7 +378,8 @@ impl World {
         }
     }
 
-    /// The application restarts before it has stored the result, and retries the call with the same id and key.
+    /// The application restarts before it has stored the result, and retries the call with the same id and
+    /// key.
     fn restart_application(&mut self, node_index: usize) {
         self.observer.sometimes(Sometimes::ResultLostAndCallRepeated);
         let work = self.work(node_index);

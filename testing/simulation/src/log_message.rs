@@ -48,7 +48,8 @@ pub(crate) enum LogMessage {
     AppendReply {
         term: u64,
         round: u64,
-        /// The last durable index that matches the leader's log; or, after a mismatch, the index from which to try next.
+        /// The last durable index that matches the leader's log; or, after a mismatch, the index from which
+        /// to try next.
         matched: Result<u64, u64>,
     },
     Snapshot {

@@ -20,8 +20,8 @@ use crate::node::Node;
 pub(crate) struct Envelope {
     pub(crate) from: Node,
     pub(crate) to: Node,
-    /// For a reply, the only incarnation that may receive it, because the call's connection closes when the caller's process ends. None for
-    /// a call, which reaches whichever process is at the address.
+    /// For a reply, the only incarnation that may receive it, because the call's connection closes when the
+    /// caller's process ends. None for a call, which reaches whichever process is at the address.
     pub(crate) incarnation: Option<u32>,
     /// The sender's incarnation, to which the reply goes.
     pub(crate) sender: u32,
@@ -165,7 +165,8 @@ pub(crate) enum Message {
         request_hash: RequestHash,
         /// The number of the application's call; 0 in a coordinator's calls.
         call: u64,
-        /// The time left until the deadline, if any, counted from arrival. It is relative because the nodes' clocks may differ (R8).
+        /// The time left until the deadline, if any, counted from arrival. It is relative because the nodes'
+        /// clocks may differ (R8).
         remaining_ms: u64,
         input: BranchInput,
         watermark: Option<TransactionId>,
@@ -271,8 +272,9 @@ impl Message {
         }
     }
 
-    /// Whether the message may be lost but neither duplicated nor replayed. The application sends each of its own calls once.
-    /// (`docs/interactive.md`, "Calls that arrive twice", covers a proxy that retries one.)
+    /// Whether the message may be lost but neither duplicated nor replayed. The application sends each of its
+    /// own calls once. (`docs/guides/interactive.md`, "Calls that arrive twice", covers a proxy that retries
+    /// one.)
     pub(crate) fn is_sent_once(&self) -> bool {
         let is_joining = |input: &BranchInput| matches!(input, BranchInput::Join(_));
         matches!(self, Self::Input { input, .. } if is_joining(input))

@@ -1,5 +1,6 @@
-//! Reproducible random draws that depend only on the seed and their purpose, not on earlier draws. So a transaction or a fault
-//! can be removed from a schedule without changing any other draw, which allows shrinking.
+//! Reproducible random draws that depend only on the seed and their purpose, not on earlier draws. So a
+//! transaction or a fault can be removed from a schedule without changing any other draw, which allows
+//! shrinking.
 
 use unanimo_core::{Timestamp, TransactionId};
 

@@ -103,7 +103,8 @@ fn regression_scripts_pass() {
     }
 }
 
-/// An artificial failure: with a limit of zero transactions awaiting acknowledgements, the cluster never redelivers a lost decision.
+/// An artificial failure: with a limit of zero transactions awaiting acknowledgements, the cluster never
+/// redelivers a lost decision.
 #[test]
 fn a_failure_is_shrunk_to_a_reproducing_script() {
     let folder = std::env::temp_dir().join(format!("unanimo-shrink-{}", std::process::id()));
@@ -130,7 +131,8 @@ fn a_failure_is_shrunk_to_a_reproducing_script() {
     std::fs::remove_dir_all(folder).unwrap();
 }
 
-/// No transaction ever starts here, so none is left unfinished. Only the check that new transactions commit detects the failure.
+/// No transaction ever starts here, so none is left unfinished. Only the check that new transactions commit
+/// detects the failure.
 #[test]
 fn refusing_all_new_work_violates_progress() {
     for knob in ["in_flight", "branches_in_flight"] {
@@ -251,8 +253,8 @@ fn an_unknown_or_omitted_mutant_is_refused() {
     }
 }
 
-/// A script named after a mutant (a planted bug) was shrunk from a run with that mutant, and must detect it. The other scripts are
-/// regression tests.
+/// A script named after a mutant (a planted bug) was shrunk from a run with that mutant, and must detect it.
+/// The other scripts are regression tests.
 #[cfg(feature = "mutants")]
 #[test]
 fn scripts_find_the_bugs_that_they_are_named_after() {

@@ -20,7 +20,8 @@ pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool)
     }
 }
 
-/// A temporary folder for servers and data folders. Also turns on the libraries' warnings, which explain a failure.
+/// A temporary folder for servers and data folders. Also turns on the libraries' warnings, which explain a
+/// failure.
 pub(crate) fn scratch() -> TempDir {
     let log = tracing_subscriber::fmt().with_env_filter("warn");
     let _ = log.with_ansi(false).with_test_writer().try_init();

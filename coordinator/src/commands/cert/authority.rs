@@ -1,4 +1,5 @@
-//! The certificate authority of a cluster: its folder, and the X.509 fields of the certificates that it signs.
+//! The certificate authority of a cluster: its folder, and the X.509 fields of the certificates that it
+//! signs.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use rcgen::{
 };
 use unanimo_core::ClusterId;
 use unanimo_core::access::{Principal, Role, RoleKind};
-use unanimo_proto::certificate::Certificate;
+use unanimo_transport::certificate::Certificate;
 
 use super::error::CertError;
 use super::files::{Readers, exists, make_folder, rename, write};
@@ -20,17 +21,18 @@ pub(super) const AUTHORITY: &str = "authority";
 /// File name of the authority's certificate, both in the authority's folder and in each role's folder.
 pub(super) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
 const AUTHORITY_KEY: &str = "ca.key";
-/// Temporary folder in which a new authority is written. It cannot collide with a role's folder, because role names start with a letter or
-/// digit.
+/// Temporary folder in which a new authority is written. It cannot collide with a role's folder, because role
+/// names start with a letter or digit.
 const UNFINISHED: &str = ".authority";
 
-/// The common name of every authority. No other common name has a space, so no certificate has the subject of its authority: OpenSSL would
-/// treat such a certificate as self-signed.
+/// The common name of every authority. No other common name has a space, so no certificate has the subject of
+/// its authority: OpenSSL would treat such a certificate as self-signed.
 const COMMON_NAME: &str = "unanimo authority";
 const DAY: Duration = Duration::from_secs(86_400);
 /// Ten years.
 const AUTHORITY_DAYS: u32 = 3650;
-/// How far certificates are backdated, because clocks differ: by up to 14 hours if a clock is set to the time of another zone.
+/// How far certificates are backdated, because clocks differ: by up to 14 hours if a clock is set to the time
+/// of another zone.
 const BACKDATING: Duration = DAY;
 
 /// The key and the certificate that sign a cluster's certificates.
@@ -98,7 +100,7 @@ impl Authority {
             .strip_prefix(&format!("CN={COMMON_NAME},O="));
         let cluster = cluster.and_then(|cluster| ClusterId::new(cluster).ok());
         let cluster = cluster.ok_or_else(|| {
-            let remedy = "it was not created by `unanimo cert init`; use the tools of its authority, and see docs/security.md";
+            let remedy = "it was not created by `unanimo cert init`; use the tools of its authority, and see docs/operations/security.md";
             bad(&file, remedy.to_owned())
         })?;
         // Discards the parser's error, because it could quote the private key.
@@ -114,8 +116,7 @@ impl Authority {
             return Err(bad(&key_file, problem));
         }
         if certificate.expires() <= SystemTime::now() {
-            let problem =
-                "it has expired; make a new authority in another --folder, and follow docs/security.md";
+            let problem = "it has expired; make a new authority in another --folder, and follow docs/operations/security.md";
             return Err(bad(&file, problem.to_owned()));
         }
         Ok(Self {
@@ -130,7 +131,8 @@ impl Authority {
         &self.cluster
     }
 
-    /// Makes a certificate that is valid for `days` days, or until the authority expires. `hosts` are DNS names and IP addresses.
+    /// Makes a certificate that is valid for `days` days, or until the authority expires. `hosts` are DNS
+    /// names and IP addresses.
     pub(super) fn issue(
         &self,
         role: Role,
@@ -154,7 +156,8 @@ impl Authority {
     }
 }
 
-/// The parameters of an authority's certificate. `Authority::open` recreates them, so they depend only on the name of the cluster.
+/// The parameters of an authority's certificate. `Authority::open` recreates them, so they depend only on the
+/// name of the cluster.
 fn authority_params(cluster: &ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = subject(cluster, COMMON_NAME);
@@ -184,8 +187,8 @@ fn leaf_params(principal: &Principal, hosts: &[String]) -> Result<CertificatePar
     Ok(params)
 }
 
-/// The common name of a certificate, and the name of its folder. Except for nodes, it omits the kind of role, because X.509 allows only 64
-/// characters.
+/// The common name of a certificate, and the name of its folder. Except for nodes, it omits the kind of role,
+/// because X.509 allows only 64 characters.
 pub(super) fn common_name(role: &Role) -> String {
     match role {
         Role::Node(id) => format!("node-{id}"),

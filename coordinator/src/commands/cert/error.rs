@@ -22,7 +22,7 @@ pub enum CertError {
     #[error(
         "{folder} exists, and is unchanged: `unanimo cert node ID` creates another node's certificate; add --replace to renew one. \
          Certificates of a new authority are refused until all processes trust it: choose another --folder for a new authority, and \
-         follow docs/security.md",
+         follow docs/operations/security.md",
         folder = folder.display()
     )]
     AuthorityExists {
@@ -50,7 +50,8 @@ pub enum CertError {
         /// The role or authority that the folder belongs to, as text for the message.
         owner: String,
     },
-    /// A client's old certificate is missing or unreadable, so the renewal cannot tell which participants the client may use.
+    /// A client's old certificate is missing or unreadable, so the renewal cannot tell which participants the
+    /// client may use.
     #[error(
         "{folder} has no readable tls.crt, which names the participants that the client may use: name them with --may-use, or delete the \
          folder to allow all",

@@ -43,8 +43,8 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 
-/// Writes a file atomically: readers find the old text or the new one. The new file inherits owner, group and mode from the old one,
-/// because the process that reads it may run as another user.
+/// Writes a file atomically: readers find the old text or the new one. The new file inherits owner, group and
+/// mode from the old one, because the process that reads it may run as another user.
 pub(super) fn write(file: &Path, text: &str, readers: Readers) -> Result<(), CertError> {
     let unfinished = file.with_extension("unfinished");
     let written = metadata(file)

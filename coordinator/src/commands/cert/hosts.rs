@@ -1,5 +1,5 @@
-//! The hosts that a node's certificate names. Unanimo's own processes check only the role, but browsers, curl and gRPC clients in other
-//! languages compare the host that they dial.
+//! The hosts that a node's certificate names. Unanimo's own processes check only the role, but browsers, curl
+//! and gRPC clients in other languages compare the host that they dial.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -34,7 +34,8 @@ impl HostPattern {
     }
 }
 
-/// All hosts of a node's certificate: the given ones, loopback, and the name that all nodes of the cluster share.
+/// All hosts of a node's certificate: the given ones, loopback, and the name that all nodes of the cluster
+/// share.
 pub(super) fn hosts_of_node(cluster: &ClusterId, given: Vec<String>) -> Vec<String> {
     let always = [
         "localhost".to_owned(),

@@ -1,7 +1,8 @@
-//! `unanimo cert`: the authority of a cluster, and certificates for its nodes, participants, clients and operators.
+//! `unanimo cert`: the authority of a cluster, and certificates for its nodes, participants, clients and
+//! operators.
 //!
-//! Each certificate has a folder of its own, with the file names that Kubernetes uses: `ca.crt`, `tls.crt` and `tls.key`. Only this
-//! command uses the authority's key; no running process needs it.
+//! Each certificate has a folder of its own, with the file names that Kubernetes uses: `ca.crt`, `tls.crt`
+//! and `tls.key`. Only this command uses the authority's key; no running process needs it.
 
 mod authority;
 mod error;
@@ -31,7 +32,8 @@ const OPERATOR: &str = "operator";
 /// The commands of `unanimo cert`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CertCommand {
-    /// Make an authority for a cluster, and certificates for its nodes and one operator. A rerun makes only missing certificates.
+    /// Make an authority for a cluster, and certificates for its nodes and one operator. A rerun makes only
+    /// missing certificates.
     Init {
         /// The cluster's name.
         #[arg(long, required_unless_present = "config")]
@@ -73,8 +75,8 @@ pub enum CertCommand {
     Client {
         /// The client's name. Idempotency keys are scoped to this name.
         name: ClientId,
-        /// The participants that the client may use in its transactions, separated by commas. By default all participants; with --replace,
-        /// those of the replaced certificate.
+        /// The participants that the client may use in its transactions, separated by commas. By default all
+        /// participants; with --replace, those of the replaced certificate.
         #[arg(long, value_delimiter = ',')]
         may_use: Vec<ParticipantId>,
         /// The folder, the validity, and whether the certificate replaces an older one.
@@ -95,8 +97,9 @@ pub enum CertCommand {
 /// The hosts that the certificate of a node names.
 #[derive(Clone, Debug, Args)]
 pub struct Hosts {
-    /// The names or IP addresses at which browsers and clients in other languages reach a node, separated by commas. `{node}` stands for
-    /// its id. Loopback is always included; a renewal without this option keeps the hosts.
+    /// The names or IP addresses at which browsers and clients in other languages reach a node, separated by
+    /// commas. `{node}` stands for its id. Loopback is always included; a renewal without this option keeps
+    /// the hosts.
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',', value_parser = HostPattern::parse)]
     patterns: Vec<HostPattern>,
 }
@@ -183,7 +186,8 @@ impl CertCommand {
         let own = OwnFolder::of(&change.place.folder, &role);
         let report = issue(&authority, role, given_hosts, &change)?;
         let next = match change.replace {
-            // The trailing `/.` copies the contents: without it, `cp -r` would create a subfolder in the folder in use.
+            // The trailing `/.` copies the contents: without it, `cp -r` would create a subfolder in the
+            // folder in use.
             true => format!(
                 "copy the files over those in use, for example by `cp -r {}/. FOLDER`.",
                 own.path().display()

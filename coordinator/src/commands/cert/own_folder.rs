@@ -1,4 +1,5 @@
-//! The certificate, key and trusted authorities of one role on disk. A renewal replaces them only for the same role.
+//! The certificate, key and trusted authorities of one role on disk. A renewal replaces them only for the
+//! same role.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -6,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use unanimo_core::access::{AllowedMembers, Principal, Role};
-use unanimo_proto::certificate::Certificate;
+use unanimo_transport::certificate::Certificate;
 
 use super::authority::{AUTHORITY, AUTHORITY_CERTIFICATE, IssuedCertificate, common_name};
 use super::error::CertError;
@@ -14,7 +15,8 @@ use super::files::{Readers, exists, make_folder, write};
 
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
-/// File name of the certificates that renewals replaced, newest first. Each stays valid until it expires or is revoked.
+/// File name of the certificates that renewals replaced, newest first. Each stays valid until it expires or
+/// is revoked.
 const REPLACED_CERTIFICATES: &str = "replaced.crt";
 const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const PEM_END: &str = "-----END CERTIFICATE-----";
@@ -31,7 +33,8 @@ impl OwnFolder {
         &self.0
     }
 
-    /// Checks that the folder is free, or has an older certificate of the same role that may be replaced. Returns the role to certify.
+    /// Checks that the folder is free, or has an older certificate of the same role that may be replaced.
+    /// Returns the role to certify.
     pub(super) fn check(&self, role: Role, replace: bool) -> Result<Role, CertError> {
         if !exists(&self.0)? {
             return Ok(role);
@@ -54,7 +57,8 @@ impl OwnFolder {
         }
     }
 
-    /// Whether the folder has a certificate. The certificate is written last, so it may be missing after an interrupted command.
+    /// Whether the folder has a certificate. The certificate is written last, so it may be missing after an
+    /// interrupted command.
     pub(super) fn has_certificate(&self) -> Result<bool, CertError> {
         exists(&self.0.join(CERTIFICATE))
     }
@@ -70,8 +74,9 @@ impl OwnFolder {
         certificate.uris().first()?.parse().ok()
     }
 
-    /// Writes each file atomically, the key before its certificate: a process that reads the folder in between finds a mismatched pair, and
-    /// keeps its old pair. Writes nothing if the folder trusts only other authorities: peers would refuse the certificate.
+    /// Writes each file atomically, the key before its certificate: a process that reads the folder in
+    /// between finds a mismatched pair, and keeps its old pair. Writes nothing if the folder trusts only
+    /// other authorities: peers would refuse the certificate.
     pub(super) fn write(&self, issued: &IssuedCertificate) -> Result<(), CertError> {
         make_folder(&self.0, Readers::All)?;
         let file = self.0.join(AUTHORITY_CERTIFICATE);
@@ -119,7 +124,8 @@ pub(in crate::commands) fn replaced_certificates(
     }
 }
 
-/// The readable certificates in a PEM text, each with its PEM block. Other blocks are dropped, because they may be private keys.
+/// The readable certificates in a PEM text, each with its PEM block. Other blocks are dropped, because they
+/// may be private keys.
 fn split_certificates(text: &str) -> impl Iterator<Item = (Certificate, String)> {
     text.split_inclusive(PEM_END).filter_map(|part| {
         let pem = format!("{}\n", &part[part.rfind(PEM_BEGIN)?..]);

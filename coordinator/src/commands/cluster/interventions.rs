@@ -1,4 +1,5 @@
-//! `unanimo abort` and `unanimo settle`. The leader executes them, and records them in the audit trail with their reasons.
+//! `unanimo abort` and `unanimo settle`. The leader executes them, and records them in the audit trail with
+//! their reasons.
 
 use unanimo_core::{AbortReason, Decision, TransactionId, in_one_line};
 use unanimo_proto::{Outcome, v1};
@@ -28,8 +29,8 @@ impl ClusterOperator {
         }
     }
 
-    /// Marks a decision as applied at a participant whose data an operator has changed by hand, or ends the delivery of an abort to a
-    /// participant that is gone. Returns a report.
+    /// Marks a decision as applied at a participant whose data an operator has changed by hand, or ends the
+    /// delivery of an abort to a participant that is gone. Returns a report.
     pub async fn settle(
         &self,
         transaction: TransactionId,

@@ -14,8 +14,8 @@ pub(super) enum NoLeader {
         answering: usize,
         voters: usize,
     },
-    /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node receives this leader's
-    /// heartbeats.
+    /// This machine reaches no majority, for example because it uses a forwarded port, but a reachable node
+    /// receives this leader's heartbeats.
     Unreachable {
         leader: u64,
     },
@@ -64,7 +64,8 @@ impl NoLeader {
         })
     }
 
-    /// The id of a leader that does not answer this machine, but whose heartbeats another node still receives.
+    /// The id of a leader that does not answer this machine, but whose heartbeats another node still
+    /// receives.
     pub(super) fn live_leader(self) -> Option<u64> {
         match self {
             Self::Unreachable { leader }

@@ -1,4 +1,5 @@
-//! Follows the wait-for graph of transactions, and finds distributed deadlocks, which no single database detects.
+//! Follows the wait-for graph of transactions, and finds distributed deadlocks, which no single database
+//! detects.
 
 use unanimo_core::TransactionId;
 use unanimo_proto::v1::{self, lock_holder::Holder};
@@ -12,8 +13,8 @@ use super::view::ClusterView;
 const MAX_CHAIN_LENGTH: usize = 8;
 
 impl ClusterOperator {
-    /// Extends a `lock_held` diagnosis by following the lock holders until the chain ends or forms a deadlock. None if the lock's holder
-    /// waits for no other transaction.
+    /// Extends a `lock_held` diagnosis by following the lock holders until the chain ends or forms a
+    /// deadlock. None if the lock's holder waits for no other transaction.
     pub(super) async fn follow_locks(
         &self,
         view: &ClusterView,

@@ -17,7 +17,7 @@ mod why;
 
 use std::sync::Arc;
 
-use unanimo_proto::transport::{Connector, TcpConnector};
+use unanimo_transport::{Connector, TcpConnector};
 
 use super::operator::{Operator, OperatorError};
 use leadership::NoLeader;

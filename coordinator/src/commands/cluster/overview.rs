@@ -1,4 +1,5 @@
-//! The data that `unanimo page` shows: the output of `unanimo status`, and of `unanimo why` for the stuck transactions.
+//! The data that `unanimo page` shows: the output of `unanimo status`, and of `unanimo why` for the stuck
+//! transactions.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use super::{ClusterOperator, OperatorError, ParticipantCache};
 
 /// How many of the stuck transactions are shown. Each costs a call to its members.
 const MAX_STUCK: usize = 10;
-/// Timeout for following a chain of locks. A member that hangs costs two seconds for each transaction in the chain.
+/// Timeout for following a chain of locks. A member that hangs costs two seconds for each transaction in the
+/// chain.
 const CHAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of participants shown. Participants that need attention have priority.
 const MAX_SHOWN_PARTICIPANTS: usize = 200;
@@ -100,8 +102,8 @@ impl ClusterStatus {
 }
 
 impl Overview {
-    /// The address of each node, and whether it answers. Includes nodes of another cluster of the same name, so that the page queries them
-    /// again and keeps showing them.
+    /// The address of each node, and whether it answers. Includes nodes of another cluster of the same name,
+    /// so that the page queries them again and keeps showing them.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = (&str, bool)> {
         let ClusterView { nodes, foreign, .. } = &self.status.view;
         let nodes = nodes.iter().chain(foreign);
@@ -124,7 +126,8 @@ impl Overview {
         status.map_or(0, |status| status.wall_clock_unix_ms)
     }
 
-    /// The JSON of `unanimo status --json` and, for each stuck transaction, that of `unanimo why --json` with state and members as text.
+    /// The JSON of `unanimo status --json` and, for each stuck transaction, that of `unanimo why --json` with
+    /// state and members as text.
     pub(crate) fn object(&self) -> Value {
         let stuck = self.stuck.iter().map(Explanation::object_with_texts);
         json!({

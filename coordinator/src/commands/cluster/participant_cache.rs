@@ -7,7 +7,8 @@ use unanimo_proto::v1;
 
 use super::OperatorError;
 
-/// Average number of participants that the page reads per second. The leader's work for a read grows with the number of participants.
+/// Average number of participants that the page reads per second. The leader's work for a read grows with the
+/// number of participants.
 const READ_PER_SECOND: usize = 1000;
 
 /// The participants as of the page's last read. The cache's time to live grows with their number.
@@ -40,7 +41,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn many_participants_are_read_less_often_than_few() {
         let mut cache = ParticipantCache::default();
-        // Each case has the number of participants, the number that the page shows, and the time until the next read.
+        // Each case has the number of participants, the number that the page shows, and the time until the
+        // next read.
         for (count, shown, pause_ms) in [(1, 1, 0), (5000, 5000, 4999), (2, 5000, 1), (2, 2, 0), (3, 3, 0)] {
             let read = async { Ok::<_, OperatorError>(vec![v1::ParticipantStatus::default(); count]) };
             assert_eq!(cache.get(read).await.unwrap().len(), shown);

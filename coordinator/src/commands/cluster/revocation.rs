@@ -5,15 +5,15 @@ use std::time::SystemTime;
 
 use unanimo_core::Timestamp;
 use unanimo_core::access::{Principal, RoleKind, SerialNumber};
-use unanimo_proto::certificate::Certificate;
 use unanimo_proto::v1;
+use unanimo_transport::certificate::Certificate;
 
 use super::{ClusterOperator, OperatorError};
 use crate::commands::cert::replaced_certificates;
 
 impl ClusterOperator {
-    /// Revokes a certificate on all nodes, or accepts it again with `undo`. `certificate` is its folder or its serial number. Returns a
-    /// report.
+    /// Revokes a certificate on all nodes, or accepts it again with `undo`. `certificate` is its folder or
+    /// its serial number. Returns a report.
     pub async fn revoke_certificate(&self, certificate: &str, undo: bool) -> Result<String, OperatorError> {
         // Parsed before any call, so that a wrong name is reported even if no node answers.
         let (serial, expires) = revoked_certificate(certificate, undo)?;

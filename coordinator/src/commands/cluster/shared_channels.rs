@@ -1,11 +1,11 @@
-//! One connection for each address. A load balancer's address leads to several nodes, so a second connection to it could reach a follower
-//! although the first one reached the leader.
+//! One connection for each address. A load balancer's address leads to several nodes, so a second connection
+//! to it could reach a follower although the first one reached the leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tonic::transport::Channel;
-use unanimo_proto::transport::{BadAddress, Connector};
+use unanimo_transport::{BadAddress, Connector};
 
 /// A connector with one connection to each address, shared by concurrent calls.
 pub(super) struct SharedChannels {
@@ -25,7 +25,7 @@ impl SharedChannels {
 #[cfg(test)]
 impl Default for SharedChannels {
     fn default() -> Self {
-        Self::new(unanimo_proto::transport::TcpConnector::shared())
+        Self::new(unanimo_transport::TcpConnector::shared())
     }
 }
 

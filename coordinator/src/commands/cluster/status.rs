@@ -11,16 +11,19 @@ use super::view::{ClusterView, NodeView};
 use super::{ClusterOperator, OperatorError};
 use crate::commands::counts::format_count;
 
-/// A transaction that waits longer than this needs attention. Participants report stuck branches after the same time.
+/// A transaction that waits longer than this needs attention. Participants report stuck branches after the
+/// same time.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(10);
 /// Waiting transactions are counted up to this number.
 const MAX_WAITING: usize = 1000;
-/// A node that lags by more entries than this needs attention. Under load a few hundred entries are in flight.
+/// A node that lags by more entries than this needs attention. Under load a few hundred entries are in
+/// flight.
 const FAR_BEHIND: u64 = 10_000;
 /// Tolerated clock skew. Skew matters because transaction ids and log lines contain wall-clock times.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// How many days before its expiry a certificate is due for renewal. Used for nodes of earlier versions, which report no due date.
+/// How many days before its expiry a certificate is due for renewal. Used for nodes of earlier versions,
+/// which report no due date.
 const RENEWAL_DAYS: u64 = 30;
 
 /// Whether a cluster needs an operator.
@@ -39,7 +42,8 @@ pub enum ClusterCondition {
 pub struct ClusterStatus {
     pub(super) view: ClusterView,
     pub(super) participants: Vec<v1::ParticipantStatus>,
-    /// None without a leader, if the call failed, or if the leader's version does not list waiting transactions.
+    /// None without a leader, if the call failed, or if the leader's version does not list waiting
+    /// transactions.
     pub(super) waiting: Option<LongWaits>,
     /// Errors that leave this status incomplete.
     pub(super) gaps: Vec<String>,
@@ -81,7 +85,8 @@ impl ClusterOperator {
         Ok(self.status_with(view, participants).await)
     }
 
-    /// Builds the status from `view` and `participants`, and asks the leader for waiting transactions. Errors are recorded in `gaps`.
+    /// Builds the status from `view` and `participants`, and asks the leader for waiting transactions. Errors
+    /// are recorded in `gaps`.
     pub(super) async fn status_with(
         &self,
         view: ClusterView,
@@ -146,7 +151,8 @@ impl ClusterOperator {
     }
 }
 
-/// Warns instead of failing: a node may fail between two calls, and operators still need the rest of the answer.
+/// Warns instead of failing: a node may fail between two calls, and operators still need the rest of the
+/// answer.
 pub(super) fn warn_of_gap(error: &OperatorError) {
     tracing::warn!(%error, "call to a node failed; the output is incomplete");
 }
@@ -270,7 +276,8 @@ impl ClusterStatus {
         }
     }
 
-    /// How many entries of the leader's log a node has yet to apply. The nodes reply at different times, so a small lag is noise.
+    /// How many entries of the leader's log a node has yet to apply. The nodes reply at different times, so a
+    /// small lag is noise.
     pub(super) fn behind(&self, status: &v1::GetStatusReply) -> u64 {
         let leader = self.view.leader().and_then(NodeView::status);
         leader.map_or(0, |leader| {

@@ -229,7 +229,8 @@ mod tests {
     #[test]
     fn a_certificate_is_a_problem_once_its_renewal_is_due() {
         const DAY_MS: u64 = 24 * 3600 * 1000;
-        // The clocks show day 100. Node 3 runs an earlier version, which does not report when the renewal is due.
+        // The clocks show day 100. Node 3 runs an earlier version, which does not report when the renewal is
+        // due.
         for (expires, due, of_earlier, problems) in
             [(102, 101, 131, 0), (102, 100, 131, 2), (102, 101, 129, 1)]
         {

@@ -53,8 +53,8 @@ pub(super) enum Extent {
 }
 
 impl ClusterOperator {
-    /// The transactions that the leader knows. Without a leader, merges the lists of all nodes: each has the recorded decisions, and the
-    /// in-doubt transactions from the inquiries that it has received.
+    /// The transactions that the leader knows. Without a leader, merges the lists of all nodes: each has the
+    /// recorded decisions, and the in-doubt transactions from the inquiries that it has received.
     pub async fn transactions(&self, query: &TransactionQuery) -> Result<TransactionList, OperatorError> {
         let view = self.view().await?;
         if view.leader().is_none() {
@@ -65,8 +65,8 @@ impl ClusterOperator {
         self.transactions_in(&view, query).await
     }
 
-    /// The retained transactions that were decided within this time, optionally of one participant only. Without a leader, another node
-    /// answers from its own table.
+    /// The retained transactions that were decided within this time, optionally of one participant only.
+    /// Without a leader, another node answers from its own table.
     pub async fn decided_transactions(
         &self,
         participant: Option<String>,
@@ -129,8 +129,9 @@ impl ClusterOperator {
     }
 }
 
-/// Keeps the more informative of two reports on a transaction. Prefers a report with a decision, then one from the node that runs the
-/// transaction, then the one with more Yes votes. On a tie the first report stays.
+/// Keeps the more informative of two reports on a transaction. Prefers a report with a decision, then one
+/// from the node that runs the transaction, then the one with more Yes votes. On a tie the first report
+/// stays.
 pub(super) fn merge(found: &mut BTreeMap<String, v1::TransactionStatus>, next: v1::TransactionStatus) {
     let rank = |known: &v1::TransactionStatus| {
         let is_active = matches!(known.state(), State::Voting | State::Deciding);
@@ -178,7 +179,8 @@ async fn read_pages(
             return Err(node.unsupported());
         }
         transactions.extend(page.transactions);
-        // `next_after` is empty on the last page. The comparison also ends the loop if a faulty node repeats a page.
+        // `next_after` is empty on the last page. The comparison also ends the loop if a faulty node repeats
+        // a page.
         if page.next_after <= after {
             break match transactions.len() > limit {
                 true => Extent::Limited,
@@ -349,7 +351,8 @@ pub(super) fn member_state(member: &v1::MemberStatus) -> String {
     }
 }
 
-/// Rounds down for display: to tenths of a second (at least 100 ms) below ten seconds, and to whole seconds above.
+/// Rounds down for display: to tenths of a second (at least 100 ms) below ten seconds, and to whole seconds
+/// above.
 pub(super) fn round_for_display(ms: u64) -> Duration {
     match ms {
         0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),

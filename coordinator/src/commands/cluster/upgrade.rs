@@ -89,8 +89,8 @@ mod tests {
     use super::super::view::NodeAnswer;
     use super::*;
 
-    /// A cluster at this level. `nodes` has each node's highest supported level (None if the node does not answer) and the Git commit of
-    /// its build.
+    /// A cluster at this level. `nodes` has each node's highest supported level (None if the node does not
+    /// answer) and the Git commit of its build.
     fn cluster(level: u32, nodes: [(Option<u32>, &str); 2]) -> ClusterView {
         let nodes = (1..).zip(nodes).map(|(id, (highest_level, commit))| {
             let answer = |highest_level| NodeAnswer {

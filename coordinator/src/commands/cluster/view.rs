@@ -1,5 +1,5 @@
-//! Collects the status of all nodes of a cluster, starting from the address of any node. A node that does not answer is listed with its
-//! error.
+//! Collects the status of all nodes of a cluster, starting from the address of any node. A node that does not
+//! answer is listed with its error.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct ClusterView {
     /// Sorted by id.
     pub(super) nodes: Vec<NodeView>,
-    /// Nodes that the operator named, but that belong to another cluster of the same name. The nodes of a replaced cluster must not run.
+    /// Nodes that the operator named, but that belong to another cluster of the same name. The nodes of a
+    /// replaced cluster must not run.
     pub(super) foreign: Vec<NodeView>,
     pub(super) connections: SharedChannels,
 }
@@ -177,7 +178,8 @@ fn members(nodes: &BTreeMap<u64, NodeView>) -> Vec<v1::NodeStatus> {
     latest.map_or_else(Vec::new, |status| status.nodes.clone())
 }
 
-/// Rejects an answer from a different node at a member's address, because commands would otherwise reach the wrong node or cluster.
+/// Rejects an answer from a different node at a member's address, because commands would otherwise reach the
+/// wrong node or cluster.
 fn check_member(member: u64, cluster: &ShownCluster, answer: NodeAnswer) -> Result<NodeAnswer, String> {
     let is_ours = cluster.includes(&answer.status);
     if is_ours && answer.status.node == member {
@@ -192,8 +194,8 @@ fn check_member(member: u64, cluster: &ShownCluster, answer: NodeAnswer) -> Resu
     Err(format!("node {node} of {found} answers at its address"))
 }
 
-/// The cluster to which these nodes belong. If several clusters have the same name, a cluster with a leader has priority, then the cluster
-/// with the most of these nodes, then the first one.
+/// The cluster to which these nodes belong. If several clusters have the same name, a cluster with a leader
+/// has priority, then the cluster with the most of these nodes, then the first one.
 fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
     let answers = || given.iter().filter_map(|node| Some((node, node.status()?)));
     let Some((first, status)) = answers().next() else {

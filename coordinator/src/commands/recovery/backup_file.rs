@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::Streaming;
 use unanimo_journal::{Disk as _, DiskFile, RealDisk};
-use unanimo_proto::transport::{Clock as _, SystemClock};
 use unanimo_proto::v1::BackupPiece;
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::BackupError;
 use crate::ids::{IdSource as _, RandomIds};
@@ -22,8 +22,8 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Opens a backup and reads all of it. Changes nothing.
 pub(super) fn open(file: &Path) -> Result<(Arc<dyn DiskFile>, BackupContents), BackupError> {
-    // Accepts only regular files: a pipe reports a length of 0, so an intact backup would count as damaged. Opening a named pipe may also
-    // block.
+    // Accepts only regular files: a pipe reports a length of 0, so an intact backup would count as damaged.
+    // Opening a named pipe may also block.
     if fs::metadata(file).is_ok_and(|metadata| !metadata.is_file()) {
         return Err(BackupError::Unreadable {
             file: file.to_owned(),
@@ -62,7 +62,8 @@ pub(super) fn check_target(to: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Saves a backup as `to` or, if that is a folder, under a generated name in it. The file gets its name once it is fsynced and checked.
+/// Saves a backup as `to` or, if that is a folder, under a generated name in it. The file gets its name once
+/// it is fsynced and checked.
 pub(super) async fn save(
     pieces: Streaming<BackupPiece>,
     to: &Path,
@@ -85,7 +86,8 @@ pub(super) async fn save(
     Ok((file, contents))
 }
 
-/// Gives a complete backup its name, but never replaces a file that another process has created under this name meanwhile.
+/// Gives a complete backup its name, but never replaces a file that another process has created under this
+/// name meanwhile.
 fn publish(unfinished: &Path, file: &Path) -> Result<(), BackupError> {
     match OpenOptions::new().write(true).create_new(true).open(file) {
         Ok(_) => {}
@@ -110,7 +112,8 @@ impl Drop for PartialFile {
 }
 
 async fn write(mut pieces: Streaming<BackupPiece>, to: &Path) -> Result<(), BackupError> {
-    // A backup is readable only by its owner, because it contains the names of clients and their idempotency keys.
+    // A backup is readable only by its owner, because it contains the names of clients and their idempotency
+    // keys.
     let created = OpenOptions::new()
         .write(true)
         .create_new(true)

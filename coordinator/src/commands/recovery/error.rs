@@ -77,7 +77,8 @@ pub enum BackupError {
         /// This id and all higher ones are free.
         free: u64,
     },
-    /// The configuration lists other nodes. This is refused, because each restored node would become a separate cluster.
+    /// The configuration lists other nodes. This is refused, because each restored node would become a
+    /// separate cluster.
     #[error(
         "the configuration lists other peers, but node {node} would form a cluster alone: list only this node in `peers`. Run the command \
          on one node only, and add the others with `unanimo add-node`. Nothing was written"

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
 const ROOT: u32 = 0;
 
-/// Drop guard: transfers ownership of files that root has written in a data folder to the folder's owner. Otherwise a node that runs as
-/// that user could not use them.
+/// Drop guard: transfers ownership of files that root has written in a data folder to the folder's owner.
+/// Otherwise a node that runs as that user could not use them.
 pub(super) struct FolderOwner {
     folder: PathBuf,
     /// The parents that are created with the folder.

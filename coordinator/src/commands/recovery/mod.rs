@@ -14,8 +14,8 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use unanimo_core::{TransactionId, error_chain};
 use unanimo_proto::Outcome;
-use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{ResolveTransactionRequest, resolve_transaction_request};
+use unanimo_transport::Connector;
 
 use super::{ANY_NODE, ClusterOperator, Operator};
 use crate::commands::paths::expanded_path;
@@ -35,15 +35,18 @@ pub enum RecoveryCommand {
         #[arg(long)]
         config: PathBuf,
     },
-    /// Make the data folder of the first node of a new cluster from a surviving node's data, after the permanent loss of a majority.
+    /// Make the data folder of the first node of a new cluster from a surviving node's data, after the
+    /// permanent loss of a majority.
     Recover {
-        /// The configuration file of the surviving node, which must be stopped. Environment variables only set keys that the file lacks.
+        /// The configuration file of the surviving node, which must be stopped. Environment variables only
+        /// set keys that the file lacks.
         #[arg(long, value_name = "FILE")]
         from: PathBuf,
         /// The configuration file of the first node, with an id that the lost cluster never had.
         #[arg(long)]
         config: PathBuf,
-        /// Create the cluster although decisions may be missing. Without this flag the command only reports where the node's log ends.
+        /// Create the cluster although decisions may be missing. Without this flag the command only reports
+        /// where the node's log ends.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -178,7 +181,8 @@ async fn resolve(
         let decision = match resolve_one(leader, request).await {
             Ok(Outcome(decision)) => decision,
             Err(error) if decided.is_empty() => return Err(error),
-            // Lists the transactions decided so far, because an error's "nothing was changed" covers only the failed transaction.
+            // Lists the transactions decided so far, because an error's "nothing was changed" covers only the
+            // failed transaction.
             Err(error) => {
                 let (decided, error) = (decided.join(", "), error_chain(&*error));
                 return Err(format!("{decided}; the command stopped at {transaction}: {error}").into());

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use unanimo_core::Timestamp;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_journal::{Disk, DiskFile, RealDisk};
-use unanimo_proto::transport::{Clock as _, Connector, SystemClock};
 use unanimo_table::{SledOptions, SledTable};
+use unanimo_transport::{Clock as _, Connector, SystemClock};
 
 use super::folder_owner::{FolderOwner, LOST_AND_FOUND};
 use super::{BackupError, backup_file, report};
@@ -31,8 +31,8 @@ const REMOVAL_INTERVAL: Duration = Duration::from_millis(20);
 const SCRATCH: &str = "recovering";
 /// A node of the lost cluster that does not answer within this time counts as stopped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of calls to a node before it counts as stopped. After a lost packet or during a stall, a single call fails long before
-/// [`PROBE_TIMEOUT`].
+/// Maximum number of calls to a node before it counts as stopped. After a lost packet or during a stall, a
+/// single call fails long before [`PROBE_TIMEOUT`].
 const MAX_PROBE_ATTEMPTS: usize = 5;
 
 /// Creates a cluster from a backup. Returns a report.
@@ -45,7 +45,8 @@ pub(super) async fn restore(file: &Path, config: &Path) -> Result<String, Backup
     folder.write(&first, &config, backup).await?;
     let running = match connections(&config) {
         Ok((_, connector)) => running_members(&contents, &*connector).await,
-        // The new node may get its certificate later. Without it the command cannot probe the nodes of the lost cluster.
+        // The new node may get its certificate later. Without it the command cannot probe the nodes of the
+        // lost cluster.
         Err(_) => Vec::new(),
     };
     Ok(report::describe_next_steps(&contents, &first, &running))
@@ -92,8 +93,8 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !accepts_loss {
         return Err(BackupError::NotAccepted(statement));
     }
-    // With TLS, nodes answer only callers with a certificate. Uses the surviving node's certificate, or the new node's if the first is not
-    // on this machine.
+    // With TLS, nodes answer only callers with a certificate. Uses the surviving node's certificate, or the
+    // new node's if the first is not on this machine.
     let connected = connections(&survivor).or_else(|error| match connections(&config) {
         Ok((Some(credentials), connector)) => Ok((Some(credentials), connector)),
         Ok((None, _)) | Err(_) => Err(error),
@@ -103,7 +104,8 @@ pub(super) async fn recover(from: &Path, config: &Path, accepts_loss: bool) -> R
     if !running.is_empty() {
         return Err(BackupError::NotLost { running });
     }
-    // Checked after the probe, because this error's remedy would be wrong for a cluster that is still running.
+    // Checked after the probe, because this error's remedy would be wrong for a cluster that is still
+    // running.
     check_only_peer(&config)?;
     folder.write(&first, &config, backup).await?;
     Ok(format!(
@@ -120,8 +122,9 @@ fn certificate_error(error: NodeCertificateError) -> BackupError {
     })
 }
 
-/// The configuration of the new node, with the environment variables that it will read at its start. If this command ignored them, the node
-/// could start with a different folder or id, and so without the restored data.
+/// The configuration of the new node, with the environment variables that it will read at its start. If this
+/// command ignored them, the node could start with a different folder or id, and so without the restored
+/// data.
 fn load_new(file: &Path) -> Result<Config, ConfigError> {
     let draft = Draft::load(file)?;
     for replaced in draft.replaced() {
@@ -130,7 +133,8 @@ fn load_new(file: &Path) -> Result<Config, ConfigError> {
     draft.finish(file)
 }
 
-/// The members of the lost cluster that answer. An error reply counts, because it proves that a process runs there.
+/// The members of the lost cluster that answer. An error reply counts, because it proves that a process runs
+/// there.
 async fn running_members(contents: &BackupContents, connector: &dyn Connector) -> Vec<String> {
     let lost = contents.settings.map(|settings| settings.identity.to_string());
     let probes = contents.nodes.iter().map(async |(node, address)| {
@@ -152,7 +156,8 @@ async fn running_members(contents: &BackupContents, connector: &dyn Connector) -
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Describes the first node of the new cluster. Fails if the configuration or the clock does not fit the backup.
+/// Describes the first node of the new cluster. Fails if the configuration or the clock does not fit the
+/// backup.
 fn first_node(contents: &BackupContents, config: &Config, now: Timestamp) -> Result<FirstNode, BackupError> {
     if contents.cluster != config.cluster {
         return Err(BackupError::OtherCluster {
@@ -183,8 +188,8 @@ fn first_node(contents: &BackupContents, config: &Config, now: Timestamp) -> Res
     })
 }
 
-/// Refuses a configuration that lists other peers, because the operator might repeat the command on each peer and so create several
-/// clusters.
+/// Refuses a configuration that lists other peers, because the operator might repeat the command on each peer
+/// and so create several clusters.
 fn check_only_peer(config: &Config) -> Result<(), BackupError> {
     match config.peers.keys().all(|peer| *peer == config.node) {
         true => Ok(()),
@@ -256,7 +261,8 @@ impl NewFolder {
     fn clear(&self) {
         for entry in fs::read_dir(&self.path).into_iter().flatten().flatten() {
             let name = entry.file_name();
-            // Keeps the temporary folder with the surviving node's replayed log, because a drop guard removes it.
+            // Keeps the temporary folder with the surviving node's replayed log, because a drop guard removes
+            // it.
             if name != LOST_AND_FOUND && name != SCRATCH {
                 remove(&entry.path());
             }

@@ -57,8 +57,8 @@ pub(super) fn describe_survivor(contents: &BackupContents, node: NodeId, committ
     )
 }
 
-/// The next steps for an operator after a cluster was created with this data. `running` are nodes of the lost cluster that still
-/// answer.
+/// The next steps for an operator after a cluster was created with this data. `running` are nodes of the lost
+/// cluster that still answer.
 pub(super) fn describe_next_steps(
     contents: &BackupContents,
     first: &FirstNode,

@@ -11,22 +11,24 @@ use crate::config::findings::Findings;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
-    /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB and its operations.
-    /// Transactions that wait for overdue votes count against this limit only when a member of the new transaction has overdue votes. The
-    /// total never exceeds twice the limit. The same holds for `in_flight_mib`.
+    /// Transactions that may be voting or deciding concurrently. Each is a task on the leader, with a few KiB
+    /// and its operations. Transactions that wait for overdue votes count against this limit only when a
+    /// member of the new transaction has overdue votes. The total never exceeds twice the limit. The same
+    /// holds for `in_flight_mib`.
     pub in_flight: usize,
-    /// The total size of the operations of voting transactions, in MiB. They are held in memory until the decision, and 10 000 requests of
-    /// maximum size would take 30 GiB.
+    /// The total size of the operations of voting transactions, in MiB. They are held in memory until the
+    /// decision, and 10 000 requests of maximum size would take 30 GiB.
     pub in_flight_mib: usize,
-    /// Decisions that may wait in memory for unreachable members, up to 1024 for each member. Further ones are redelivered from the
-    /// table.
+    /// Decisions that may wait in memory for unreachable members, up to 1024 for each member. Further ones
+    /// are redelivered from the table.
     pub completing: usize,
-    /// Rate and burst of the interactive transactions that begin at this node. A transaction costs the cluster nothing until it
-    /// calls a participant; the limit protects the participants.
+    /// Rate and burst of the interactive transactions that begin at this node. A transaction costs the
+    /// cluster nothing until it calls a participant; the limit protects the participants.
     pub begins_per_second: u32,
-    /// Maximum number of registered participants. Each takes up to 350 bytes in the table and in every snapshot. The entry is permanent,
-    /// because a forgotten participant could return with an old copy of its data (R11). At the default limit, the entries take 4 MiB. A
-    /// participant with 64 addresses takes up to 17 KB.
+    /// Maximum number of registered participants. Each takes up to 350 bytes in the table and in every
+    /// snapshot. The entry is permanent, because a forgotten participant could return with an old copy of its
+    /// data (R11). At the default limit, the entries take 4 MiB. A participant with 64 addresses takes up to
+    /// 17 KB.
     pub participants: usize,
     /// Maximum number of members in one transaction.
     pub members: usize,
@@ -64,7 +66,8 @@ impl LimitsConfig {
         }
     }
 
-    /// Whether the limits, multiplied by `factor`, allow this number of transactions and operation bytes in flight.
+    /// Whether the limits, multiplied by `factor`, allow this number of transactions and operation bytes in
+    /// flight.
     pub(crate) fn allow_in_flight(&self, transactions: usize, bytes: usize, factor: usize) -> bool {
         let max_bytes = self.in_flight_mib.saturating_mul(1024 * 1024);
         transactions <= self.in_flight.saturating_mul(factor) && bytes <= max_bytes.saturating_mul(factor)
@@ -95,7 +98,8 @@ impl LimitsConfig {
             }
         }
         if self.in_flight_mib < 4 {
-            // The largest request has 3 MiB of operations, and a node with a lower limit would always refuse it.
+            // The largest request has 3 MiB of operations, and a node with a lower limit would always refuse
+            // it.
             let problem = format!("{} is not allowed; use 4 or more", self.in_flight_mib);
             findings.add("limits.in_flight_mib", problem);
         }

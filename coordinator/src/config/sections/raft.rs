@@ -5,22 +5,26 @@ use unanimo_journal::Options as JournalOptions;
 
 use crate::config::findings::Findings;
 
-/// Raft's timing and log. A silent leader is replaced after about 1.5 to 2 times `election_max_ms`. If the leader's process dies but its
-/// machine stays up, the followers see its connections close and start an election without waiting for a timeout.
+/// Raft's timing and log. A silent leader is replaced after about 1.5 to 2 times `election_max_ms`. If the
+/// leader's process dies but its machine stays up, the followers see its connections close and start an
+/// election without waiting for a timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftConfig {
     /// The interval of the leader's heartbeats. Must exceed a round trip and a forced write.
     pub heartbeat_ms: u64,
-    /// The minimum election timeout. A follower requests votes once the leader's lease and then a random election timeout have passed.
+    /// The minimum election timeout. A follower requests votes once the leader's lease and then a random
+    /// election timeout have passed.
     pub election_min_ms: u64,
-    /// The maximum election timeout, which is also the leader's lease: after a longer stall the leader refuses proposals.
+    /// The maximum election timeout, which is also the leader's lease: after a longer stall the leader
+    /// refuses proposals.
     pub election_max_ms: u64,
     /// Entries between two snapshots of the decision table.
     pub snapshot_every_entries: u64,
     /// Entries kept behind a snapshot, so that a follower can catch up from the log after a short outage.
     pub keep_entries: u64,
-    /// The size of a segment of the log, in MiB. The next one is preallocated, so the log takes at least twice this.
+    /// The size of a segment of the log, in MiB. The next one is preallocated, so the log takes at least
+    /// twice this.
     pub log_segment_mib: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The section `[retention]` of the configuration file, and the check that `unanimo set-retention` shares with it.
+//! The section `[retention]` of the configuration file, and the check that `unanimo set-retention` shares
+//! with it.
 
 use std::time::Duration;
 
@@ -10,17 +11,19 @@ use crate::config::findings::Findings;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RetentionConfig {
-    /// How long a decision and its idempotency key are remembered. Must exceed the time in which clients retry a request. A new cluster
-    /// uses the longest window in its nodes' configuration files; later only `unanimo set-retention` changes it.
+    /// How long a decision and its idempotency key are remembered. Must exceed the time in which clients
+    /// retry a request. A new cluster uses the longest window in its nodes' configuration files; later only
+    /// `unanimo set-retention` changes it.
     pub window_seconds: u64,
-    /// How far the timestamp in a transaction id may be ahead of cluster time. The record of such a transaction is kept for that much
-    /// longer.
+    /// How far the timestamp in a transaction id may be ahead of cluster time. The record of such a
+    /// transaction is kept for that much longer.
     pub future_tolerance_ms: u64,
 }
 
 impl Default for RetentionConfig {
     fn default() -> Self {
-        // A day, because a manual retry may come the next morning; ten minutes, because clocks without synchronization drift by minutes.
+        // A day, because a manual retry may come the next morning; ten minutes, because clocks without
+        // synchronization drift by minutes.
         Self {
             window_seconds: 86_400,
             future_tolerance_ms: 600_000,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use unanimo_core::access::{AllowedMembers, Role, RoleKind};
 use unanimo_core::{ClientId, ClusterId, ParticipantId};
-use unanimo_proto::certificate::{Holder, RoleTable};
+use unanimo_transport::certificate::{Holder, RoleTable};
 
 use crate::config::findings::Findings;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use unanimo_proto::transport::PlainText;
+use unanimo_transport::PlainText;
 
 /// How connections are protected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

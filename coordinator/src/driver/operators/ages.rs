@@ -19,8 +19,9 @@ impl Driver {
         let (mut in_flight, mut completing): (Option<Instant>, Option<Instant>) = (None, None);
         for active in self.shared.leader.running().values() {
             let is_later = |oldest: Option<Instant>| oldest.is_some_and(|oldest| oldest <= active.started);
-            // Skips transactions that cannot be the oldest. That covers most of them, because the map is sorted by id, and so roughly by
-            // age. The scan has to be short, because it blocks new transactions.
+            // Skips transactions that cannot be the oldest. That covers most of them, because the map is
+            // sorted by id, and so roughly by age. The scan has to be short, because it blocks new
+            // transactions.
             if is_later(in_flight) && is_later(completing) {
                 continue;
             }

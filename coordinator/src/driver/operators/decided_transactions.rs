@@ -1,6 +1,7 @@
 //! Lists decided transactions in pages, including ended ones.
 //!
-//! Operators need the list when a participant has lost its latest data, and with it the effects of decisions that it has acknowledged.
+//! Operators need the list when a participant has lost its latest data, and with it the effects of decisions
+//! that it has acknowledged.
 
 use std::time::Duration;
 
@@ -16,8 +17,8 @@ use crate::driver::{Driver, DriverError};
 const SCAN_LIMIT: usize = 1024;
 
 impl Driver {
-    /// Returns a page of the transactions decided in the last `within`, sorted by id, and the cursor for the next page. The cursor is None
-    /// at the end of the list.
+    /// Returns a page of the transactions decided in the last `within`, sorted by id, and the cursor for the
+    /// next page. The cursor is None at the end of the list.
     pub(crate) async fn decided_transactions(
         &self,
         after: Option<TransactionId>,

@@ -1,7 +1,8 @@
 //! Transactions as a node reports them to operators.
 //!
-//! Every node reports the decisions in its table and the inquiries that it has received. The leader also queries the tasks of active
-//! transactions, and for a single transaction it calls the members whose replies are missing.
+//! Every node reports the decisions in its table and the inquiries that it has received. The leader also
+//! queries the tasks of active transactions, and for a single transaction it calls the members whose replies
+//! are missing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +20,8 @@ use crate::driver::state::in_doubt::InDoubtTransaction;
 use crate::driver::state::inbox::{TaskRequest, TransactionProgress};
 use crate::driver::{Driver, DriverError};
 
-/// Timeout for the reply of a transaction's task. A task that ends before it reads the request does not reply.
+/// Timeout for the reply of a transaction's task. A task that ends before it reads the request does not
+/// reply.
 const TASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A transaction, as far as this node knows it.
@@ -85,8 +87,8 @@ pub(crate) enum MemberProgress {
 }
 
 impl Driver {
-    /// This node's view of a transaction. The leader also asks the members whose vote or acknowledgement is missing
-    /// to describe their branches.
+    /// This node's view of a transaction. The leader also asks the members whose vote or acknowledgement is
+    /// missing to describe their branches.
     pub(crate) async fn transaction(
         &self,
         transaction: TransactionId,
@@ -100,14 +102,16 @@ impl Driver {
         Ok(known)
     }
 
-    /// This node's view of a transaction, without asking the members about their branches. Takes [`TASK_TIMEOUT`] at most.
+    /// This node's view of a transaction, without asking the members about their branches. Takes
+    /// [`TASK_TIMEOUT`] at most.
     pub(in crate::driver) async fn known(
         &self,
         transaction: TransactionId,
     ) -> Result<Option<KnownTransaction>, DriverError> {
         let shared = &self.shared;
         let progress = shared.progress(transaction).await;
-        // Reads the watermark before the record: if the id is already closed and the later read finds no record, there will never be one.
+        // Reads the watermark before the record: if the id is already closed and the later read finds no
+        // record, there will never be one.
         let horizon = shared.table.horizon()?;
         if let Some(record) = shared.table.record(transaction)? {
             self.requests.in_doubt.remove(transaction);
@@ -136,7 +140,8 @@ impl Driver {
 }
 
 impl DriverState {
-    /// The start time and the progress of an active transaction. None if no task replies within [`TASK_TIMEOUT`].
+    /// The start time and the progress of an active transaction. None if no task replies within
+    /// [`TASK_TIMEOUT`].
     pub(in crate::driver) async fn progress(
         &self,
         transaction: TransactionId,
@@ -188,8 +193,8 @@ impl DriverState {
         KnownTransaction {
             transaction,
             since: self.time.wall_clock().since(record.decided_at),
-            // An abort that was decided without knowing the request records only the members that its initiator knew, so `missing` may name
-            // others.
+            // An abort that was decided without knowing the request records only the members that its
+            // initiator knew, so `missing` may name others.
             members: record.members.union(&missing).map(member).collect(),
             state: match missing.is_empty() {
                 true => TransactionState::Ended(record.decision),
@@ -199,8 +204,8 @@ impl DriverState {
     }
 }
 
-/// The members that have yet to acknowledge a decision. The task records all acknowledgements together once the last one arrives; until
-/// then the record lacks them.
+/// The members that have yet to acknowledge a decision. The task records all acknowledgements together once
+/// the last one arrives; until then the record lacks them.
 pub(super) fn unacknowledged(record: &DecisionRecord, progress: Option<&TransactionProgress>) -> Members {
     match progress.map(|progress| &progress.phase) {
         Some(TransactionPhase::Completing { unacknowledged, .. }) => unacknowledged.clone(),
@@ -256,8 +261,8 @@ fn undecided(
     })
 }
 
-/// The failed deliveries of the decision. If the decision was recorded after the task had replied, its failed calls are Prepare calls, and
-/// are left out.
+/// The failed deliveries of the decision. If the decision was recorded after the task had replied, its failed
+/// calls are Prepare calls, and are left out.
 fn failed_deliveries(progress: TransactionProgress) -> BTreeMap<ParticipantId, FailedCalls> {
     match progress.phase {
         TransactionPhase::Preparing { .. } | TransactionPhase::Deciding { .. } => BTreeMap::new(),

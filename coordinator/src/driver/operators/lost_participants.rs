@@ -1,4 +1,5 @@
-//! Removes participants whose data is lost. An operator has applied their decisions by hand, so all these decisions count as acknowledged.
+//! Removes participants whose data is lost. An operator has applied their decisions by hand, so all these
+//! decisions count as acknowledged.
 
 use unanimo_core::table::{Command, RegistryEntry};
 use unanimo_core::{ParticipantId, TransactionId, coordinator};
@@ -6,8 +7,8 @@ use unanimo_core::{ParticipantId, TransactionId, coordinator};
 use crate::driver::{Driver, DriverError, SettingError};
 
 impl Driver {
-    /// Removes a participant whose data is lost. Transaction tasks and the redelivery sweep then treat every decision for this participant
-    /// as acknowledged.
+    /// Removes a participant whose data is lost. Transaction tasks and the redelivery sweep then treat every
+    /// decision for this participant as acknowledged.
     pub(crate) async fn remove_lost_participant(
         &self,
         participant: ParticipantId,
@@ -40,8 +41,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Refuses the inquiries of a participant that was removed as lost. Call this after collecting the answers to the inquiries, because an
-    /// operator may remove the participant during the collection.
+    /// Refuses the inquiries of a participant that was removed as lost. Call this after collecting the
+    /// answers to the inquiries, because an operator may remove the participant during the collection.
     pub(crate) fn check_inquirer(&self, inquirer: &ParticipantId) -> Result<(), DriverError> {
         coordinator::check_inquirer(&*self.shared, inquirer)
     }

@@ -1,4 +1,5 @@
-//! `unanimo resolve`: after this cluster has replaced a lost one, an operator decides transactions that the lost cluster may have decided.
+//! `unanimo resolve`: after this cluster has replaced a lost one, an operator decides transactions that the
+//! lost cluster may have decided.
 
 use thiserror::Error;
 use unanimo_core::coordinator::{self, ResolveStep, may_have_lost};
@@ -28,13 +29,14 @@ pub(crate) enum ResolveError {
 }
 
 impl Driver {
-    /// Whether the lost cluster that this one replaces may have decided this transaction, which has no record here.
+    /// Whether the lost cluster that this one replaces may have decided this transaction, which has no record
+    /// here.
     pub(crate) fn may_have_lost(&self, transaction: TransactionId) -> Result<bool, DriverError> {
         may_have_lost(&*self.shared, transaction)
     }
 
-    /// Records an operator's decision for a transaction that the lost cluster may have decided. Returns the recorded decision, which may be
-    /// an earlier one.
+    /// Records an operator's decision for a transaction that the lost cluster may have decided. Returns the
+    /// recorded decision, which may be an earlier one.
     pub(crate) async fn resolve(
         &self,
         transaction: TransactionId,

@@ -9,8 +9,9 @@ use unanimo_core::table::{Command, CommandResult, Revocation, may_revoke, revoke
 use crate::driver::{Driver, SettingError};
 
 impl Driver {
-    /// Revokes a certificate until it expires. A node that has applied the revocation refuses new calls with the certificate, and closes
-    /// the certificate's connections and streams within seconds. `by` is the certificate of the operator.
+    /// Revokes a certificate until it expires. A node that has applied the revocation refuses new calls with
+    /// the certificate, and closes the certificate's connections and streams within seconds. `by` is the
+    /// certificate of the operator.
     pub(crate) async fn revoke_certificate(
         &self,
         serial: SerialNumber,
@@ -62,7 +63,8 @@ impl Driver {
         self.shared.replica.is_revoked(serial)
     }
 
-    /// The addresses of all nodes. None if this node has not joined a cluster, and so knows nothing about revocations either.
+    /// The addresses of all nodes. None if this node has not joined a cluster, and so knows nothing about
+    /// revocations either.
     pub(crate) fn member_addresses(&self) -> Option<Vec<String>> {
         let replica = &self.shared.replica;
         let nodes = replica.is_formed().then(|| replica.status().nodes)?;

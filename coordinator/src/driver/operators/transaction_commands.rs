@@ -1,5 +1,5 @@
-//! Operator commands for individual transactions. [`unanimo_core::coordinator`] decides which transactions may be aborted. No command
-//! changes a decision.
+//! Operator commands for individual transactions. [`unanimo_core::coordinator`] decides which transactions
+//! may be aborted. No command changes a decision.
 
 use thiserror::Error;
 use tokio::time::Instant;
@@ -70,8 +70,8 @@ impl Driver {
         }
     }
 
-    /// Notifies a member that an operator has applied the decision to the member's data. Returns the decision. If the member does not
-    /// answer, an abort counts as acknowledged.
+    /// Notifies a member that an operator has applied the decision to the member's data. Returns the
+    /// decision. If the member does not answer, an abort counts as acknowledged.
     pub(crate) async fn settle_branch(
         &self,
         transaction: TransactionId,
@@ -82,8 +82,8 @@ impl Driver {
         let record = shared.table.record(transaction)?;
         let record = record.ok_or(SettleError::Undecided(transaction))?;
         if !record.members.contains(&participant) {
-            // An abort that was decided before its request arrived records only the members that its initiator knew, but the task delivers
-            // it to all.
+            // An abort that was decided before its request arrived records only the members that its
+            // initiator knew, but the task delivers it to all.
             let progress = shared.progress(transaction).await.map(|(_, progress)| progress);
             if !unacknowledged(&record, progress.as_ref()).contains(&participant) {
                 return Err(SettleError::NotAMember {
@@ -92,7 +92,8 @@ impl Driver {
                 });
             }
         } else if !record.unacknowledged.contains(&participant) {
-            // Notifies the task anyway: an earlier settle request may have ended before its log entry was applied, without notifying it.
+            // Notifies the task anyway: an earlier settle request may have ended before its log entry was
+            // applied, without notifying it.
             shared.end_delivery(transaction, participant, None);
             return Ok(record.decision);
         }
@@ -137,8 +138,8 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Reports a member's acknowledgement to the transaction's task, which then stops delivering to that member. Includes the witness,
-    /// because the task records the acknowledgements of all members again.
+    /// Reports a member's acknowledgement to the transaction's task, which then stops delivering to that
+    /// member. Includes the witness, because the task records the acknowledgements of all members again.
     fn end_delivery(&self, transaction: TransactionId, participant: ParticipantId, witness: Option<Witness>) {
         if let Some(active) = self.leader.running().get(&transaction) {
             let acknowledged = TransactionInput::Acknowledged { participant, witness };

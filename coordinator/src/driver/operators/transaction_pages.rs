@@ -1,5 +1,5 @@
-//! Lists the transactions that have not ended, in pages. Each page costs a bounded read of three sources (inquiries, active transactions
-//! and the table), and wakes the tasks of its transactions.
+//! Lists the transactions that have not ended, in pages. Each page costs a bounded read of three sources
+//! (inquiries, active transactions and the table), and wakes the tasks of its transactions.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -38,7 +38,8 @@ impl TransactionFilter {
     }
 }
 
-/// The id at which a page ends: the minimum of the last ids read from the sources that may have further transactions.
+/// The id at which a page ends: the minimum of the last ids read from the sources that may have further
+/// transactions.
 #[derive(Default)]
 struct PageEnd(Option<TransactionId>);
 
@@ -52,8 +53,8 @@ impl PageEnd {
 }
 
 impl Driver {
-    /// Returns a page of transactions that have not ended, sorted by id, and the cursor for the next page. The cursor is None at the end of
-    /// the list.
+    /// Returns a page of transactions that have not ended, sorted by id, and the cursor for the next page.
+    /// The cursor is None at the end of the list.
     pub(crate) async fn transactions(
         &self,
         after: Option<TransactionId>,
@@ -70,14 +71,16 @@ impl Driver {
         );
         let mut found: BTreeSet<TransactionId> =
             in_doubt.into_iter().map(|(transaction, _)| transaction).collect();
-        // Active transactions are read before the table, so that a transaction that is decided between the two reads is not missed.
+        // Active transactions are read before the table, so that a transaction that is decided between the
+        // two reads is not missed.
         found.extend(shared.undecided(after, filter.older_than, &mut end));
         let decided = shared.replica.unended_async(after, PAGE).await;
         let decided = decided.map_err(DriverError::storage)?;
-        // A short page does not mean that the table has no more, because transactions may end while the page is read.
+        // A short page does not mean that the table has no more, because transactions may end while the page
+        // is read.
         end.may_continue_after(decided.last().map(|(last, _)| *last));
-        // Filters by the records first, to wake fewer tasks. The filter misses no transaction: a record's unacknowledged members are a
-        // superset of the actual ones.
+        // Filters by the records first, to wake fewer tasks. The filter misses no transaction: a record's
+        // unacknowledged members are a superset of the actual ones.
         let decided = decided
             .into_iter()
             .map(|(transaction, record)| shared.decided(transaction, record, None));
@@ -95,7 +98,8 @@ impl Driver {
 }
 
 impl DriverState {
-    /// Scans a page of active transactions after `after`, and returns the undecided ones that have been active for at least `older_than`.
+    /// Scans a page of active transactions after `after`, and returns the undecided ones that have been
+    /// active for at least `older_than`.
     fn undecided(
         &self,
         after: Option<TransactionId>,

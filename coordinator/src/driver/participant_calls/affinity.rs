@@ -1,5 +1,6 @@
-//! Affinity of a transaction to the process that holds its promise. An application joins at any process of a participant, and another
-//! process may relay the vote. If the relaying process got the decision, the holder would stay in doubt, inquire, and apply it again.
+//! Affinity of a transaction to the process that holds its promise. An application joins at any process of a
+//! participant, and another process may relay the vote. If the relaying process got the decision, the holder
+//! would stay in doubt, inquire, and apply it again.
 //!
 //! Affinity is only a hint: every process can apply the decision.
 

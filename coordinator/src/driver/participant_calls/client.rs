@@ -11,12 +11,12 @@ use unanimo_core::table::{Addresses, Settings, Witness};
 use unanimo_core::{ClusterId, Decision, Members, ParticipantId, TransactionId, TransactionInput, Vote};
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::misdirection::is_misdirected;
-use unanimo_proto::transport::Connector;
 use unanimo_proto::{
     ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
     PrepareVote,
 };
 use unanimo_trace::Span;
+use unanimo_transport::Connector;
 
 use super::affinity::Affinities;
 use super::connection::ParticipantConnection;
@@ -39,13 +39,14 @@ pub(crate) struct Participants {
     pub(super) cluster: ClusterId,
     replica: Replica,
     connector: Arc<dyn Connector>,
-    /// Connections reconnect after errors. A connection is replaced when a call times out, another service answers, or the participant
-    /// registers another address.
+    /// Connections reconnect after errors. A connection is replaced when a call times out, another service
+    /// answers, or the participant registers another address.
     connections: Mutex<Connections>,
     affinities: Affinities,
     health: HealthRegistry,
     pub(crate) windows: DeliveryWindows,
-    /// Shows whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep, which redelivers from the table.
+    /// Shows whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep,
+    /// which redelivers from the table.
     pub(super) transaction_usage: Arc<TransactionUsage>,
     /// Sent with each call.
     identity: IdentityHeader,
@@ -85,8 +86,8 @@ impl Participants {
         self.health.of(participant)
     }
 
-    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged a decision. To be called
-    /// every second.
+    /// Marks participants as healthy once their last missed vote has expired, if they have since acknowledged
+    /// a decision. To be called every second.
     pub(crate) fn expire_missed_votes(&self) {
         self.health.expire_missed_votes();
     }
@@ -112,20 +113,22 @@ impl Participants {
         }
     }
 
-    /// Drops the connections and the health record of a participant that is removed from the cluster, so that it does not count as failing.
+    /// Drops the connections and the health record of a participant that is removed from the cluster, so that
+    /// it does not count as failing.
     pub(crate) fn remove(&self, participant: &ParticipantId) {
         self.connections().remove(participant);
         self.health.remove(participant);
     }
 
-    /// Starts new health records when this node becomes leader. Drops connections that late tasks of an earlier term have opened, because
-    /// their health records are retired.
+    /// Starts new health records when this node becomes leader. Drops connections that late tasks of an
+    /// earlier term have opened, because their health records are retired.
     pub(crate) fn take_over(&self) {
         self.health.begin();
         self.connections().clear();
     }
 
-    /// Drops all connections and health records at the end of a leadership. Pending calls keep their connections.
+    /// Drops all connections and health records at the end of a leadership. Pending calls keep their
+    /// connections.
     pub(crate) fn hand_over(&self) {
         self.connections().clear();
         self.health.clear();
@@ -228,8 +231,9 @@ impl Participants {
         }
     }
 
-    /// Accepts only promises of the registered generation (R11). The participant may have lost a promise of an earlier generation, and a
-    /// promise of an unregistered generation may come from an old copy of its data. After an error the vote is requested again.
+    /// Accepts only promises of the registered generation (R11). The participant may have lost a promise of
+    /// an earlier generation, and a promise of an unregistered generation may come from an old copy of its
+    /// data. After an error the vote is requested again.
     fn check_generation(&self, participant: &ParticipantId, witness: Option<Witness>) -> Result<(), Status> {
         let other = other_generation(&self.replica, participant, witness).map_err(storage_failed)?;
         let Some(OtherGeneration { voted, registered }) = other else {
@@ -340,8 +344,9 @@ impl Participants {
         Ok(known.is_some_and(|known| known.is_lost()))
     }
 
-    /// Drops the connections to addresses that are missing from the participant's registration. With a shared journal their pending calls
-    /// fail over, because a process that has lost its database answers probes, but no calls.
+    /// Drops the connections to addresses that are missing from the participant's registration. With a shared
+    /// journal their pending calls fail over, because a process that has lost its database answers probes,
+    /// but no calls.
     pub(crate) fn drop_stale_connections(&self, participant: &ParticipantId, addresses: &Addresses) {
         let mut connections = self.connections();
         let Some(known) = connections.get_mut(participant) else {
@@ -366,9 +371,10 @@ impl Participants {
             .collect()
     }
 
-    /// Marks an address as failing, because its process could not serve a call. If the participant has another address that is not failing,
-    /// the returned error [lets the caller retry there](failing_address::can_fail_over). A participant's only address is not marked, but
-    /// gets a new connection if another service has answered.
+    /// Marks an address as failing, because its process could not serve a call. If the participant has
+    /// another address that is not failing, the returned error [lets the caller retry
+    /// there](failing_address::can_fail_over). A participant's only address is not marked, but gets a new
+    /// connection if another service has answered.
     fn fail_over(
         &self,
         participant: &ParticipantId,
@@ -416,8 +422,8 @@ impl Participants {
         }
     }
 
-    /// Discards this connection, unless another call has already replaced it, so that the next call gets a new one. Pending calls keep
-    /// their connection.
+    /// Discards this connection, unless another call has already replaced it, so that the next call gets a
+    /// new one. Pending calls keep their connection.
     fn replace(&self, participant: &ParticipantId, connection: &Arc<ParticipantConnection>) {
         if let Some(known) = self.connections().get_mut(participant) {
             known.retain(|known| !Arc::ptr_eq(known, connection));
@@ -429,7 +435,8 @@ impl Participants {
     }
 }
 
-/// The reason is part of the decision record, which shares a log entry with others, so its length is bounded (R14).
+/// The reason is part of the decision record, which shares a log entry with others, so its length is bounded
+/// (R14).
 fn truncate_reason(reason: &str) -> String {
     unanimo_core::abbreviate(reason, REASON_CHARACTERS)
 }

@@ -10,21 +10,22 @@ use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
-use unanimo_proto::exchange::{Listener, NoticeHandler, Participants, PendingCall, StreamClient};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::misdirection::ConnectionAge;
-use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 use unanimo_proto::v1::{self, participant_client::ParticipantClient};
 use unanimo_proto::{
     ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, settled_by_operator,
 };
+use unanimo_transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::exchange::{Listener, NoticeHandler, Participants, PendingCall, StreamClient};
 
 use super::failing_address::{FailingAddress, can_fail_over};
 use super::health::ParticipantHealth;
 use super::liveness::{Liveness, OpenCall, connection_is_dead};
 use crate::metrics::Reply;
 
-/// Timeout of one call. It does not limit how long a resource manager may take to vote, because the retried call waits for the same vote.
+/// Timeout of one call. It does not limit how long a resource manager may take to vote, because the retried
+/// call waits for the same vote.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct ParticipantConnection {
@@ -34,7 +35,7 @@ pub(super) struct ParticipantConnection {
     health: Arc<ParticipantHealth>,
     liveness: Liveness,
     is_on_probation: AtomicBool,
-    /// The connector's [renewals](unanimo_proto::transport::Connector::renewals) when this connection was made.
+    /// The connector's [renewals](unanimo_transport::Connector::renewals) when this connection was made.
     renewals: u64,
     age: ConnectionAge,
 }
@@ -113,7 +114,8 @@ impl ParticipantConnection {
         self.liveness.is_failing()
     }
 
-    /// Whether no call has succeeded since the address failed. A probe does not count, because any gRPC server answers it.
+    /// Whether no call has succeeded since the address failed. A probe does not count, because any gRPC
+    /// server answers it.
     pub(super) fn is_on_probation(&self) -> bool {
         self.is_on_probation.load(Ordering::Relaxed)
     }
@@ -141,8 +143,8 @@ impl ParticipantConnection {
         }
     }
 
-    /// Makes the call that `request` returns. Takes at most 1.1 times [`CALL_TIMEOUT`], or twice that if the participant turns out not to
-    /// support streams.
+    /// Makes the call that `request` returns. Takes at most 1.1 times [`CALL_TIMEOUT`], or twice that if the
+    /// participant turns out not to support streams.
     pub(super) async fn call(
         &self,
         request: impl Fn() -> ParticipantCall,
@@ -180,8 +182,8 @@ impl ParticipantConnection {
         self.client.clone().probe(request).await.map(Response::into_inner)
     }
 
-    /// Sends a call over the stream. `listener` receives the answer together with `number`. None if the stream cannot take the call; the
-    /// caller then uses [`call`](Self::call).
+    /// Sends a call over the stream. `listener` receives the answer together with `number`. None if the
+    /// stream cannot take the call; the caller then uses [`call`](Self::call).
     pub(super) fn send(
         &self,
         listener: Arc<dyn Listener<ParticipantAnswer>>,

@@ -1,9 +1,10 @@
-//! Flow control of deliveries per participant: a window of 1,024, and a circuit breaker that probes while the participant is
-//! unreachable.
+//! Flow control of deliveries per participant: a window of 1,024, and a circuit breaker that probes while the
+//! participant is unreachable.
 //!
-//! While a participant is unreachable, the waiting deliveries take turns as the probe call, so a decision that the participant cannot carry
-//! out does not delay other decisions. At most 1,024 deliveries wait in memory. Further decisions are left to the sweep, the leader's
-//! periodic pass over unacknowledged decisions, which reads them from the table when the participant is reachable again.
+//! While a participant is unreachable, the waiting deliveries take turns as the probe call, so a decision
+//! that the participant cannot carry out does not delay other decisions. At most 1,024 deliveries wait in
+//! memory. Further decisions are left to the sweep, the leader's periodic pass over unacknowledged decisions,
+//! which reads them from the table when the participant is reachable again.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,10 +18,11 @@ use unanimo_core::{Members, ParticipantId};
 use super::backoff::call_backoff;
 use crate::metrics::{WaitingDecisions, waiting_decisions};
 
-/// Maximum number of concurrent deliveries to one participant. Large, because concurrent deliveries share the participant's forced writes.
+/// Maximum number of concurrent deliveries to one participant. Large, because concurrent deliveries share the
+/// participant's forced writes.
 const WINDOW: usize = 1024;
-/// Maximum number of deliveries that wait in memory for one unreachable participant. They take a few MiB, and keep the participant busy
-/// after its return until the sweep has read the remaining decisions.
+/// Maximum number of deliveries that wait in memory for one unreachable participant. They take a few MiB, and
+/// keep the participant busy after its return until the sweep has read the remaining decisions.
 const MAX_WAITING: usize = 1024;
 
 /// One window per participant, created on first use.
@@ -42,7 +44,8 @@ impl DeliveryWindows {
         window
     }
 
-    /// Whether the window of any of these members has room. A member whose window is full triggers a sweep once it is reachable again.
+    /// Whether the window of any of these members has room. A member whose window is full triggers a sweep
+    /// once it is reachable again.
     pub(crate) fn have_room(&self, members: &Members) -> bool {
         // No short circuit: each full window has to record that a delivery was left to the sweep.
         let full = members.iter().filter(|member| self.of(member).is_full());
@@ -146,7 +149,8 @@ impl DeliveryWindow {
         }
     }
 
-    /// Waits for a permit. None if too many deliveries wait; the delivery is then left to the sweep. Cancel safe.
+    /// Waits for a permit. None if too many deliveries wait; the delivery is then left to the sweep. Cancel
+    /// safe.
     pub(super) async fn acquire(self: &Arc<Self>) -> Option<Permit> {
         let _waiting = WaitingGuard::at(self);
         loop {
@@ -227,8 +231,9 @@ impl Permit {
         }
     }
 
-    /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`. The participant counts as
-    /// unreachable unless another call has [replied](Self::note_reply) since this one started.
+    /// Records that the call got no reply, or an error that every call would get, such as `STORAGE_FAILED`.
+    /// The participant counts as unreachable unless another call has [replied](Self::note_reply) since this
+    /// one started.
     pub(super) fn note_no_reply(self) {
         let mut state = self.window.state();
         if state.replies == self.replies_before && state.outage.is_none() {

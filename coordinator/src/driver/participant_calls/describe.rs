@@ -15,11 +15,11 @@ use super::health::sanitize;
 use super::settle::is_without_reply;
 use crate::raft::is_connection_refused;
 
-/// Timeout of a branch query. Short, because an operator waits for the answer. A participant spends at most half of this time querying its
-/// database.
+/// Timeout of a branch query. Short, because an operator waits for the answer. A participant spends at most
+/// half of this time querying its database.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a participant whose data is reported as lost is polled before it counts as stopped. Long enough to outlast a stall of its
-/// machine.
+/// How long a participant whose data is reported as lost is polled before it counts as stopped. Long enough
+/// to outlast a stall of its machine.
 const STOPPED_AFTER: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a probe: half the timeout of the registration that waits for it.
@@ -28,7 +28,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_HOLDERS: usize = 16;
 
 impl Participants {
-    /// Asks a participant to describe its branch, for operators. None if the participant does not answer, or its version lacks this call.
+    /// Asks a participant to describe its branch, for operators. None if the participant does not answer, or
+    /// its version lacks this call.
     pub(crate) async fn describe_branch(
         &self,
         participant: &ParticipantId,
@@ -52,8 +53,9 @@ impl Participants {
         })
     }
 
-    /// Whether a process at one of these addresses answers as the participant. Errors count as answers, because earlier versions lack this
-    /// call. The exception is `WrongTarget`: another participant uses the address.
+    /// Whether a process at one of these addresses answers as the participant. Errors count as answers,
+    /// because earlier versions lack this call. The exception is `WrongTarget`: another participant uses the
+    /// address.
     pub(crate) async fn answers_at(
         &self,
         addresses: &Addresses,

@@ -1,5 +1,5 @@
-//! Failover between the addresses of a participant: an address that fails while others answer, and the errors of calls that can be
-//! retried at another address.
+//! Failover between the addresses of a participant: an address that fails while others answer, and the errors
+//! of calls that can be retried at another address.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use unanimo_proto::{ErrorReason, describe, reason_of};
 
 use crate::metrics;
 
-/// An address that gets no calls while others answer. The gauge of failing addresses counts it until this guard is dropped.
+/// An address that gets no calls while others answer. The gauge of failing addresses counts it until this
+/// guard is dropped.
 pub(super) struct FailingAddress {
     participant: ParticipantId,
 }

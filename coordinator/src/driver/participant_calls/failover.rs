@@ -1,8 +1,9 @@
 //! Calls to a participant whose journal is shared by several processes, each at its own address.
 //!
-//! All calls of a transaction go to the same process, so that a retry reaches the process that works on the transaction. If that process is
-//! out of service, its calls go to the next address without a backoff. The failing address is probed; until it answers, it gets calls
-//! only if all addresses are failing. A relayed vote moves the transaction to [its holder](super::affinity).
+//! All calls of a transaction go to the same process, so that a retry reaches the process that works on the
+//! transaction. If that process is out of service, its calls go to the next address without a backoff. The
+//! failing address is probed; until it answers, it gets calls only if all addresses are failing. A relayed
+//! vote moves the transaction to [its holder](super::affinity).
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -35,8 +36,8 @@ pub(super) fn choose<'a>(
     }
 }
 
-/// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. The holder takes precedence, and a
-/// failing address is the last resort.
+/// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. The
+/// holder takes precedence, and a failing address is the last resort.
 fn preferred_address<'a>(
     addresses: &'a BTreeSet<String>,
     transaction: TransactionId,
@@ -55,8 +56,8 @@ fn preferred_address<'a>(
     })
 }
 
-/// Whether the process at this address cannot carry out the call, while another one may. A timeout does not count: as long as the
-/// connection is alive, the process may be working on the call.
+/// Whether the process at this address cannot carry out the call, while another one may. A timeout does not
+/// count: as long as the connection is alive, the process may be working on the call.
 pub(super) fn is_out_of_service(error: &Status) -> bool {
     match reason_of(error) {
         Some(reason) => matches!(

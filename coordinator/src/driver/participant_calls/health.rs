@@ -1,7 +1,7 @@
 //! Health of each participant, judged by the calls of this node.
 //!
-//! The log has one warning when calls start to fail, and one line when they succeed again; `unanimo status` and the metrics show the state
-//! in between. Health does not indicate whether a participant has voted Yes.
+//! The log has one warning when calls start to fail, and one line when they succeed again; `unanimo status`
+//! and the metrics show the state in between. Health does not indicate whether a participant has voted Yes.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -16,16 +16,17 @@ use unanimo_proto::MalformedMessage;
 
 use crate::metrics::{self, ParticipantGauges, Reply};
 
-/// Minimum time between two warnings about the same failure of one participant. Without it, calls that fail and succeed in turn
-/// would log two lines for each transaction.
+/// Minimum time between two warnings about the same failure of one participant. Without it, calls that fail
+/// and succeed in turn would log two lines for each transaction.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum length of an error in reports and logs, because a participant may send any text.
 const ERROR_CHARACTERS: usize = 500;
-/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses no other vote. Short enough
-/// that one missed vote fires no alert, and long enough that a participant that misses every vote stays marked as failing.
+/// How long a participant counts as failing after a missed vote, if it then acknowledges decisions and misses
+/// no other vote. Short enough that one missed vote fires no alert, and long enough that a participant that
+/// misses every vote stays marked as failing.
 const MISSED_VOTE_TTL: Duration = Duration::from_secs(10);
-/// Prepare failures that last less than this expire like a missed vote, because the transaction may have aborted before a retry could
-/// succeed. After longer failures, only a vote shows that the participant works.
+/// Prepare failures that last less than this expire like a missed vote, because the transaction may have
+/// aborted before a retry could succeed. After longer failures, only a vote shows that the participant works.
 const BRIEF_ERRORS: Duration = Duration::from_secs(2);
 
 /// Why a participant counts as failing.
@@ -112,13 +113,14 @@ pub(super) struct HealthRegistry(Mutex<LeadershipHealth>);
 #[derive(Default)]
 struct LeadershipHealth {
     known: BTreeMap<ParticipantId, Arc<ParticipantHealth>>,
-    /// Whether this node has stopped leading. Tasks may notice that late, for example after a process pause. Without this flag, a failure
-    /// that they record afterwards would never be cleared.
+    /// Whether this node has stopped leading. Tasks may notice that late, for example after a process pause.
+    /// Without this flag, a failure that they record afterwards would never be cleared.
     has_ended: bool,
 }
 
 impl HealthRegistry {
-    /// The record of a participant. After the end of a leadership the record is retired, and ignores the results of calls.
+    /// The record of a participant. After the end of a leadership the record is retired, and ignores the
+    /// results of calls.
     pub(super) fn of(&self, participant: &ParticipantId) -> Arc<ParticipantHealth> {
         let mut leadership = self.lock();
         if let Some(health) = leadership.known.get(participant) {
@@ -144,8 +146,8 @@ impl HealthRegistry {
         health.report()
     }
 
-    /// Marks participants as healthy [`MISSED_VOTE_TTL`] after a missed vote, if they acknowledge decisions and miss no other vote. To be
-    /// called every second.
+    /// Marks participants as healthy [`MISSED_VOTE_TTL`] after a missed vote, if they acknowledge decisions
+    /// and miss no other vote. To be called every second.
     pub(super) fn expire_missed_votes(&self) {
         for health in self.lock().known.values() {
             health.expire_missed_vote();
@@ -252,8 +254,8 @@ impl ParticipantHealth {
         let mut record = self.lock();
         match &mut record.state {
             HealthState::Retired | HealthState::Answering => return,
-            // Any reply clears `Unavailable`. Other failures clear only when the kind of call that failed succeeds, because a participant
-            // that acknowledges decisions may still miss the next vote.
+            // Any reply clears `Unavailable`. Other failures clear only when the kind of call that failed
+            // succeeds, because a participant that acknowledges decisions may still miss the next vote.
             HealthState::Failing {
                 failure,
                 call: failed,
@@ -279,7 +281,8 @@ impl ParticipantHealth {
         metrics::set_participant_failing(&self.participant, false);
     }
 
-    /// Clears an expired missed vote without waiting for a successful one, because the participant may get no further transaction.
+    /// Clears an expired missed vote without waiting for a successful one, because the participant may get no
+    /// further transaction.
     fn expire_missed_vote(&self) {
         let mut record = self.lock();
         let HealthState::Failing {
@@ -301,8 +304,8 @@ impl ParticipantHealth {
         self.record_failure(Failure::of(error), call, address, &one_line(error));
     }
 
-    /// Records that a transaction has waited this long for the participant's vote. An earlier call failure stays recorded, because it
-    /// explains the missing vote.
+    /// Records that a transaction has waited this long for the participant's vote. An earlier call failure
+    /// stays recorded, because it explains the missing vote.
     pub(super) fn record_missing_vote(&self, address: &str, waited: Duration) {
         let calls_fail =
             matches!(self.lock().state, HealthState::Failing { failure, .. } if failure != Failure::NoVote);

@@ -1,8 +1,9 @@
 //! Detects dead connections to participants within two seconds.
 //!
-//! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that pings them more than a few times
-//! while they have nothing to send (`too_many_pings`). Instead, a silent participant with calls in flight is probed with a call to a
-//! nonexistent method. Every gRPC server rejects that immediately, however busy its handlers are.
+//! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that
+//! pings them more than a few times while they have nothing to send (`too_many_pings`). Instead, a silent
+//! participant with calls in flight is probed with a call to a nonexistent method. Every gRPC server rejects
+//! that immediately, however busy its handlers are.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -26,7 +27,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of checks without a reply before a probe.
 const SILENT_CHECKS: u32 = 4;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A method that no participant has. It is not in the `.proto` file: generated servers would pass it to their handlers, which may be busy.
+/// A method that no participant has. It is not in the `.proto` file: generated servers would pass it to their
+/// handlers, which may be busy.
 const PROBE: &str = "/unanimo.v1.Participant/Probe";
 
 /// Interval of the probes of an address whose process does not answer.
@@ -58,7 +60,8 @@ impl Drop for OpenCall {
 }
 
 impl Liveness {
-    /// Starts watching the connection. If its address is `failing`, first probes the address until a reply arrives.
+    /// Starts watching the connection. If its address is `failing`, first probes the address until a reply
+    /// arrives.
     pub(super) fn watch(channel: Channel, failing: Option<FailingAddress>) -> Self {
         let calls = Arc::new(Calls {
             open: AtomicUsize::new(0),
@@ -141,7 +144,8 @@ impl Calls {
     }
 }
 
-/// Resolves to `true` at any reply, and to `false` if the connection breaks. The transport itself fails the calls over a broken connection.
+/// Resolves to `true` at any reply, and to `false` if the connection breaks. The transport itself fails the
+/// calls over a broken connection.
 async fn probe(mut channel: Channel) -> bool {
     let mut request = http::Request::new(Body::empty());
     *request.method_mut() = http::Method::POST;

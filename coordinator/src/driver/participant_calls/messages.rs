@@ -40,7 +40,8 @@ pub(crate) struct Messages {
     pub(crate) deadline: Instant,
     /// The term of the leader.
     pub(crate) epoch: u64,
-    /// Transactions below this watermark are closed. A stale value is harmless, because later transactions send a newer one.
+    /// Transactions below this watermark are closed. A stale value is harmless, because later transactions
+    /// send a newer one.
     pub(crate) watermark: Option<TransactionId>,
     /// When the initiator gets its answer. If it waits for the members, they are asked for notices.
     pub(crate) answer_when: AnswerWhen,
@@ -55,8 +56,8 @@ impl Messages {
         is_commit && self.answer_when == AnswerWhen::Applied
     }
 
-    /// Begins the span of one attempt of a call. Returns a disabled span if the transaction is not traced, which avoids looking up the
-    /// tracer provider at each attempt.
+    /// Begins the span of one attempt of a call. Returns a disabled span if the transaction is not traced,
+    /// which avoids looking up the tracer provider at each attempt.
     pub(super) fn call_span(&self, participant: &ParticipantId, call: &MemberCall) -> Span {
         if !self.span.is_traced() {
             return Span::default();

@@ -1,8 +1,9 @@
 //! Calls to participants.
 //!
-//! A [`FanOut`] calls all members of a transaction in parallel, over one stream to each ([`connection`]), and retries the failed calls
-//! with backoff, at another address if the participant has several ([`failover`]). Deliveries of decisions have flow control per
-//! participant ([`delivery_window`]). The results of calls determine the [`health`] of a participant.
+//! A [`FanOut`] calls all members of a transaction in parallel, over one stream to each ([`connection`]), and
+//! retries the failed calls with backoff, at another address if the participant has several ([`failover`]).
+//! Deliveries of decisions have flow control per participant ([`delivery_window`]). The results of calls
+//! determine the [`health`] of a participant.
 
 mod affinity;
 mod backoff;

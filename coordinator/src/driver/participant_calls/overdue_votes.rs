@@ -7,7 +7,8 @@ use unanimo_core::ParticipantId;
 use super::client::Participants;
 use super::health::ParticipantHealth;
 
-/// Members whose votes are overdue, or to which calls fail. Their health records count the transaction until this guard is dropped.
+/// Members whose votes are overdue, or to which calls fail. Their health records count the transaction until
+/// this guard is dropped.
 #[derive(Default)]
 pub(crate) struct OverdueVotes(Vec<Arc<ParticipantHealth>>);
 

@@ -1,8 +1,8 @@
 //! Holds back the answer to a committed transaction until its members have applied it.
 //!
-//! The wait belongs to the call and not to the transaction's task, so it is the same for a first request, a retry, and a query at any node.
-//! A node that delivers the decision hears from the members directly. Any other node, and a leader that is deposed meanwhile, watches the
-//! acknowledgements arrive in its table.
+//! The wait belongs to the call and not to the transaction's task, so it is the same for a first request, a
+//! retry, and a query at any node. A node that delivers the decision hears from the members directly. Any
+//! other node, and a leader that is deposed meanwhile, watches the acknowledgements arrive in its table.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,9 @@ use crate::driver::state::active_transactions::ActiveTransaction;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Driver {
-    /// Waits until the members of a committed transaction have applied it, and returns those that have not in time. None if the answer does
-    /// not wait, or the table cannot be read: the commit is reported all the same.
+    /// Waits until the members of a committed transaction have applied it, and returns those that have not in
+    /// time. None if the answer does not wait, or the table cannot be read: the commit is reported all the
+    /// same.
     pub(crate) async fn until_applied(
         &self,
         transaction: TransactionId,

@@ -23,7 +23,8 @@ pub(crate) struct Timing {
 }
 
 impl Driver {
-    /// Runs a one-shot request, or joins the active transaction of the same request, and waits for the decision (R12).
+    /// Runs a one-shot request, or joins the active transaction of the same request, and waits for the
+    /// decision (R12).
     pub(crate) async fn submit(
         &self,
         transaction: TransactionId,
@@ -70,8 +71,8 @@ impl Driver {
         }
     }
 
-    /// Asks an active transaction's task to abort, and returns the decision. None if the task has already ended, with or without a
-    /// decision.
+    /// Asks an active transaction's task to abort, and returns the decision. None if the task has already
+    /// ended, with or without a decision.
     pub(in crate::driver) async fn abort_active(
         &self,
         transaction: TransactionId,
@@ -91,7 +92,8 @@ impl Driver {
         self.shared.deliver_without_votes(transaction, outcome, term)
     }
 
-    /// Reads the decision from this node's table; if there is none, reads again after a read barrier. None if the transaction is undecided.
+    /// Reads the decision from this node's table; if there is none, reads again after a read barrier. None if
+    /// the transaction is undecided.
     pub(crate) async fn outcome(&self, transaction: TransactionId) -> Result<Option<Decision>, DriverError> {
         let mut freshness = Freshness::Applied;
         loop {
@@ -143,8 +145,8 @@ impl Driver {
             if active.request_hash == asked {
                 return result;
             }
-            // Another request was active under the id. If it was decided, the next iteration reads the decision from the table. Otherwise
-            // the caller retries.
+            // Another request was active under the id. If it was decided, the next iteration reads the
+            // decision from the table. Otherwise the caller retries.
             match result {
                 Ok(_) | Err(DriverError::Mismatch { .. }) => {}
                 Err(error) => return Err(error),

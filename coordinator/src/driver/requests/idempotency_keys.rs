@@ -8,8 +8,9 @@ use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError, Timing};
 
 impl Driver {
-    /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to its transaction, and later ones
-    /// get the decision of that transaction. Returns the transaction and its decision. Without TLS, client and holder are None.
+    /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to
+    /// its transaction, and later ones get the decision of that transaction. Returns the transaction and its
+    /// decision. Without TLS, client and holder are None.
     pub(crate) async fn submit_with_key(
         &self,
         key: (IdempotencyKey, Option<ClientId>, Option<HolderId>),
@@ -26,8 +27,8 @@ impl Driver {
         Ok((binding.transaction, decision))
     }
 
-    /// Binds a key to this transaction, unless the key is already bound. Returns the binding, and the in-flight slot if the caller has to
-    /// start this transaction.
+    /// Binds a key to this transaction, unless the key is already bound. Returns the binding, and the
+    /// in-flight slot if the caller has to start this transaction.
     async fn bind(
         &self,
         (key, client, holder): (IdempotencyKey, Option<ClientId>, Option<HolderId>),

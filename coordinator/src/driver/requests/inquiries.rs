@@ -62,7 +62,8 @@ impl Driver {
         match self.step(&inquiry, freshness)? {
             InquiryStep::Answer(decision) => return Ok(InquiryAnswer::Decided(decision)),
             InquiryStep::Adopt => self.adopt(inquiry, term),
-            // `ReadBarrier`: the transaction ended without a decision since `inquire` checked it. The next inquiry resolves it.
+            // `ReadBarrier`: the transaction ended without a decision since `inquire` checked it. The next
+            // inquiry resolves it.
             InquiryStep::Undecided | InquiryStep::ReadBarrier => {}
         }
         Ok(InquiryAnswer::Undecided)

@@ -1,4 +1,5 @@
-//! Requests that start or end transactions: client requests, with or without an idempotency key, and participants' inquiries.
+//! Requests that start or end transactions: client requests, with or without an idempotency key, and
+//! participants' inquiries.
 
 mod applied;
 mod client_requests;

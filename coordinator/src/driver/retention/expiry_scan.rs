@@ -7,20 +7,23 @@ use unanimo_core::table::CommandResult;
 use crate::driver::DriverError;
 use crate::raft::ClosedPage;
 
-/// Target number of retained entries that are re-read per tick, on average. It sets the interval between full scans.
+/// Target number of retained entries that are re-read per tick, on average. It sets the interval between full
+/// scans.
 const PER_TICK: usize = 1024;
 
-/// Maximum number of ticks between full scans. With a retention window of a day, that is a tenth of the window.
+/// Maximum number of ticks between full scans. With a retention window of a day, that is a tenth of the
+/// window.
 const MAX_TICKS: usize = 864;
 
-/// Small pages are dropped concurrently, up to about this many entries. With one Raft round for each, the scan could fall behind the load,
-/// and hold back cluster time.
+/// Small pages are dropped concurrently, up to about this many entries. With one Raft round for each, the
+/// scan could fall behind the load, and hold back cluster time.
 const ENTRIES_PER_ROUND: usize = 1024;
 
 /// Scans the entries of closed transactions, page by page.
 ///
-/// While a participant is unreachable for days, the table may retain a million commit records and their idempotency keys. So the interval
-/// between full scans grows with the number of retained entries. Every tick still reads the entries closed since the previous tick.
+/// While a participant is unreachable for days, the table may retain a million commit records and their
+/// idempotency keys. So the interval between full scans grows with the number of retained entries. Every tick
+/// still reads the entries closed since the previous tick.
 pub(super) struct ExpiryScan<Cursor> {
     /// The end of the last page.
     after: Option<Cursor>,
@@ -40,7 +43,8 @@ impl<Cursor> Default for ExpiryScan<Cursor> {
 }
 
 impl<Cursor: Clone> ExpiryScan<Cursor> {
-    /// Drops expired entries. Reads only the entries that were closed since the last tick, unless a full scan is due.
+    /// Drops expired entries. Reads only the entries that were closed since the last tick, unless a full scan
+    /// is due.
     pub(super) async fn tick<Item, F: Future<Output = Result<CommandResult, DriverError>>>(
         &mut self,
         page: impl Fn(Option<Cursor>) -> Result<Option<ClosedPage<Cursor, Item>>, DriverError>,
@@ -72,7 +76,8 @@ impl<Cursor: Clone> ExpiryScan<Cursor> {
             if is_last {
                 break;
             }
-            // A round without expired entries has no other await point, and the task must be cancellable when the leadership ends.
+            // A round without expired entries has no other await point, and the task must be cancellable when
+            // the leadership ends.
             yield_now().await;
         }
         self.ticks_to_full_scan = if is_full {

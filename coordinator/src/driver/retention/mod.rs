@@ -1,8 +1,9 @@
-//! Retention of decision records and idempotency keys (R7): the leader advances cluster time, and drops expired entries.
+//! Retention of decision records and idempotency keys (R7): the leader advances cluster time, and drops
+//! expired entries.
 //!
-//! The rules of cluster time are [`unanimo_core::coordinator::ClusterClock`]. A record is dropped when its transaction is closed, a
-//! retention window has passed since it was recorded, and no member needs it. An idempotency key is dropped when its transaction is
-//! forgotten.
+//! The rules of cluster time are [`unanimo_core::coordinator::ClusterClock`]. A record is dropped when its
+//! transaction is closed, a retention window has passed since it was recorded, and no member needs it. An
+//! idempotency key is dropped when its transaction is forgotten.
 
 mod expiry_scan;
 
@@ -19,14 +20,16 @@ use crate::driver::state::DriverState;
 use crate::driver::state::inbox::TaskRequest;
 use expiry_scan::ExpiryScan;
 
-/// How long a new cluster's leader waits for all initial nodes to report their levels before it sets the first cluster time anyway.
+/// How long a new cluster's leader waits for all initial nodes to report their levels before it sets the
+/// first cluster time anyway.
 const FIRST_SETTINGS_TIMEOUT: Duration = Duration::from_secs(600);
 const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a leader polls the nodes' clocks until a majority has replied.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of records in a command. Their ids take 16 KiB of the log.
 const RECORDS_PER_COMMAND: usize = 1024;
-/// Maximum number of idempotency keys in a command. With their clients and transactions they take less than 32 KiB of the log.
+/// Maximum number of idempotency keys in a command. With their clients and transactions they take less than
+/// 32 KiB of the log.
 const KEYS_PER_COMMAND: usize = 128;
 
 /// Advances cluster time and drops expired entries while this node leads.
@@ -38,12 +41,14 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
     }
     loop {
         let Some(shared) = weak.upgrade() else { return };
-        // The initial settings must be recorded before the first cluster time, because a cluster counts as new only until then.
+        // The initial settings must be recorded before the first cluster time, because a cluster counts as
+        // new only until then.
         if began.elapsed() < FIRST_SETTINGS_TIMEOUT
             && shared.is_new()
             && shared.try_initialize_settings().await.is_err()
         {
-            // Meanwhile the leader accepts transactions, and needs a majority's clocks to check the timestamps of their ids.
+            // Meanwhile the leader accepts transactions, and needs a majority's clocks to check the
+            // timestamps of their ids.
             shared.time.read(&read_clocks(&shared).await);
             drop(shared);
             sleep(SETTINGS_RETRY_INTERVAL).await;
@@ -57,7 +62,8 @@ pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {
             tracing::debug!(%error, "expired records were not dropped; retrying at the next step");
         }
         let step = time_step(shared.window());
-        // Polls faster until a majority's clocks are read, because until then the leader refuses ids that are far ahead of cluster time.
+        // Polls faster until a majority's clocks are read, because until then the leader refuses ids that are
+        // far ahead of cluster time.
         let delay = match shared.time.majority_time() {
             None => step.min(CLOCK_POLL_INTERVAL),
             Some(_) => step,
@@ -114,8 +120,8 @@ async fn drop_expired(
         page.map_err(DriverError::storage)
     };
     let forget = async |transactions: Vec<TransactionId>| {
-        // An abort expires even while its task delivers it to an unreachable member. The task is stopped before the drop is proposed,
-        // because a proposal that times out may still be applied.
+        // An abort expires even while its task delivers it to an unreachable member. The task is stopped
+        // before the drop is proposed, because a proposal that times out may still be applied.
         for transaction in &transactions {
             if let Some(active) = shared.leader.running().get(transaction) {
                 active.inbox.send(TaskRequest::Stop);

@@ -12,8 +12,8 @@ use super::inbox::Inbox;
 use crate::driver::DriverError;
 use crate::driver::transaction_usage::{InFlightSlot, TransactionUsage};
 
-/// The active transactions by id, and the admission of new ones. The map is read-only apart from `insert` and `remove`, which update the
-/// number of transactions in [`TransactionUsage`].
+/// The active transactions by id, and the admission of new ones. The map is read-only apart from `insert` and
+/// `remove`, which update the number of transactions in [`TransactionUsage`].
 pub(in crate::driver) struct ActiveTransactions {
     by_id: BTreeMap<TransactionId, Arc<ActiveTransaction>>,
     usage: Arc<TransactionUsage>,
@@ -42,7 +42,8 @@ impl ActiveTransactions {
         }
     }
 
-    /// Reserves a slot for a new transaction. Needs the lock, so that check and reservation are atomic, and `drain` sees every reservation.
+    /// Reserves a slot for a new transaction. Needs the lock, so that check and reservation are atomic, and
+    /// `drain` sees every reservation.
     pub(in crate::driver) fn admit(
         &self,
         operation_bytes: usize,
@@ -94,9 +95,10 @@ pub(crate) enum TransactionResult {
         /// Transactions below this id are closed.
         watermark: TransactionId,
     },
-    /// This node has lost the leadership before it knew the decision, or the proposal has failed. An inquiry or a retry starts the
-    /// transaction again if it is undecided.
+    /// This node has lost the leadership before it knew the decision, or the proposal has failed. An inquiry
+    /// or a retry starts the transaction again if it is undecided.
     Lost,
-    /// The votes imply an abort, but the lost cluster that this one replaces may have committed the transaction.
+    /// The votes imply an abort, but the lost cluster that this one replaces may have committed the
+    /// transaction.
     PossiblyCommitted,
 }

@@ -7,11 +7,12 @@ use tokio::time::Instant;
 use unanimo_core::Timestamp;
 use unanimo_core::coordinator::{ClusterClock, WallClocks};
 use unanimo_core::table::{Horizon, Settings};
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 use crate::config::RetentionConfig;
 
-/// This node's wall clock and [`ClusterClock`], with the monotonic clock and the retention configuration that go with them.
+/// This node's wall clock and [`ClusterClock`], with the monotonic clock and the retention configuration that
+/// go with them.
 pub(in crate::driver) struct ClusterTime {
     retention: RetentionConfig,
     wall_clock: Arc<dyn Clock>,
@@ -53,7 +54,8 @@ impl ClusterTime {
         self.clock().read(clocks, self.started.elapsed());
     }
 
-    /// The next horizon to propose, under the settings and the retention window in force; none without the clocks of a majority.
+    /// The next horizon to propose, under the settings and the retention window in force; none without the
+    /// clocks of a majority.
     pub(in crate::driver) fn next_horizon(
         &self,
         clocks: &WallClocks,

@@ -1,6 +1,7 @@
 //! Undecided transactions about which participants have inquired.
 //!
-//! For operators only. While no leader runs such a transaction, only the nodes that receive its inquiries know that it exists.
+//! For operators only. While no leader runs such a transaction, only the nodes that receive its inquiries
+//! know that it exists.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,8 +12,8 @@ use tokio::time::Instant;
 use unanimo_core::{Members, ParticipantId, TransactionId};
 use unanimo_proto::Inquiry;
 
-/// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are retried every 30 seconds,
-/// others much sooner.
+/// How long a participant may be silent before its branch no longer counts as in doubt. Refused inquiries are
+/// retried every 30 seconds, others much sooner.
 pub(in crate::driver) const IN_DOUBT_TTL: Duration = Duration::from_secs(90);
 /// Maximum number of transactions (R14). Beyond the limit, the oldest transactions (smallest ids) are kept.
 const MAX_IN_DOUBT: usize = 4096;
@@ -104,8 +105,8 @@ impl InDoubtTransactions {
         known.filter(|entry| entry.is_current(Instant::now()))
     }
 
-    /// Drops a transaction that an operator's lookup has found decided. Other entries are left to expire, which keeps this lock off the
-    /// commit path.
+    /// Drops a transaction that an operator's lookup has found decided. Other entries are left to expire,
+    /// which keeps this lock off the commit path.
     pub(in crate::driver) fn remove(&self, transaction: TransactionId) {
         self.lock().transactions.remove(&transaction);
     }

@@ -20,8 +20,8 @@ pub(crate) enum TaskRequest {
     Recorded(DecisionRecord),
     /// Requests the progress of the transaction. The channel closes without a reply if the task has ended.
     Inspect(oneshot::Sender<TransactionProgress>),
-    /// Ends the task, because this node is no longer the leader, or the record of its decision has expired. Members in doubt get the
-    /// decision by inquiry.
+    /// Ends the task, because this node is no longer the leader, or the record of its decision has expired.
+    /// Members in doubt get the decision by inquiry.
     Stop,
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct TransactionProgress {
     pub(crate) voted_at: Vec<(ParticipantId, Instant)>,
     /// The failed calls of the current phase, by member.
     pub(crate) failed_calls: BTreeMap<ParticipantId, FailedCalls>,
-    /// The command that records the acknowledgements so far. None if there are none, or if all members have acknowledged.
+    /// The command that records the acknowledgements so far. None if there are none, or if all members have
+    /// acknowledged.
     pub(crate) acknowledged: Option<Command>,
 }
 

@@ -1,4 +1,5 @@
-//! The term in which this node admits transactions, and the transactions that it runs. Stepping down ends both.
+//! The term in which this node admits transactions, and the transactions that it runs. Stepping down ends
+//! both.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,7 +30,8 @@ impl LeaderState {
         (*self.ready.borrow()).ok_or(DriverError::NotLeader)
     }
 
-    /// Admits transactions in this term, until [`step_down`](Self::step_down). All earlier decisions must be applied.
+    /// Admits transactions in this term, until [`step_down`](Self::step_down). All earlier decisions must be
+    /// applied.
     pub(in crate::driver) fn become_ready(&self, term: u64) {
         self.ready.send_replace(Some(term));
     }
@@ -48,7 +50,8 @@ impl LeaderState {
         self.running().contains_key(&transaction)
     }
 
-    /// Ends the leadership and the task of every transaction. A task that starts later checks the term itself.
+    /// Ends the leadership and the task of every transaction. A task that starts later checks the term
+    /// itself.
     pub(in crate::driver) fn step_down(&self) {
         self.ready.send_replace(None);
         for active in self.running().values() {

@@ -1,4 +1,5 @@
-//! Transactions that may have been decided by the lost cluster that this one replaces, and their members in doubt.
+//! Transactions that may have been decided by the lost cluster that this one replaces, and their members in
+//! doubt.
 //!
 //! In memory only: members in doubt inquire again, so a new leader rebuilds this state within seconds.
 
@@ -14,14 +15,15 @@ use unanimo_proto::Inquiry;
 
 use super::in_doubt::{IN_DOUBT_TTL, PRUNE_INTERVAL};
 
-/// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when members stop inquiring.
+/// Maximum number of requests (R14). Further requests are ignored until entries expire, which happens when
+/// members stop inquiring.
 const MAX_REQUESTS: usize = 16_384;
-/// How long the driver waits for the members' votes to decide a transaction before it logs an error that asks an operator to decide. The
-/// members need this time to register and to inquire.
+/// How long the driver waits for the members' votes to decide a transaction before it logs an error that asks
+/// an operator to decide. The members need this time to register and to inquire.
 const REPORT_AFTER: Duration = Duration::from_secs(60);
 
-/// The requests about which members have inquired. Several requests may share an id (R12), and the lost cluster has committed at most one
-/// of them.
+/// The requests about which members have inquired. Several requests may share an id (R12), and the lost
+/// cluster has committed at most one of them.
 #[derive(Default)]
 pub(in crate::driver) struct LostTransactions(Mutex<LostRequests>);
 
@@ -58,7 +60,8 @@ impl LostRequests {
 }
 
 impl LostTransactions {
-    /// Notes that a member is in doubt. Asks an operator for the decision, once, if the members do not reach one in time.
+    /// Notes that a member is in doubt. Asks an operator for the decision, once, if the members do not reach
+    /// one in time.
     pub(super) fn note_inquiry(&self, inquirer: &ParticipantId, inquiry: &Inquiry) {
         if let Some(LostRequest {
             members, in_doubt, ..

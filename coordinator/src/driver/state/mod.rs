@@ -1,4 +1,5 @@
-//! The parts that the tasks of the driver share: the replicated table, cluster time, the active transactions, and connections.
+//! The parts that the tasks of the driver share: the replicated table, cluster time, the active transactions,
+//! and connections.
 
 pub(super) mod active_transactions;
 mod cluster_time;
@@ -20,7 +21,7 @@ use unanimo_core::coordinator::{Freshness, may_have_lost};
 use unanimo_core::table::Proposal;
 use unanimo_core::{ClusterId, ParticipantId, PromiseReports};
 use unanimo_proto::Inquiry;
-use unanimo_proto::transport::{Clock, Connector};
+use unanimo_transport::{Clock, Connector};
 
 use super::DriverError;
 use super::participant_calls::Participants;
@@ -95,8 +96,9 @@ impl DriverState {
         Ok(())
     }
 
-    /// Proposes a decision. Returns the recorded decision, which may be an earlier one (R1), the members that have to vote again (R11), or
-    /// the watermark that has closed the transaction (R7). `reports` has what the members have reported with their votes.
+    /// Proposes a decision. Returns the recorded decision, which may be an earlier one (R1), the members that
+    /// have to vote again (R11), or the watermark that has closed the transaction (R7). `reports` has what
+    /// the members have reported with their votes.
     pub(super) fn decide(
         &self,
         proposal: Proposal,

@@ -11,16 +11,17 @@ use unanimo_core::coordinator::WallClocks;
 use unanimo_core::table::AuditEntry;
 use unanimo_core::{ClusterId, Timestamp};
 use unanimo_proto::storage::encode_audit_entry;
-use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, RecordCommandRequest, admin_client::AdminClient};
 use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_transport::Connector;
 
 use crate::raft::{NodeId, Replica};
 
 /// Timeout for the status of a node.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// Timeout for each further clock after a majority has replied, during the leader's first reading of the clocks. Short, because the leader
-/// refuses some transactions until that reading ends, and a silent node may stay down for a long time.
+/// Timeout for each further clock after a majority has replied, during the leader's first reading of the
+/// clocks. Short, because the leader refuses some transactions until that reading ends, and a silent node may
+/// stay down for a long time.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Timeout for recording a command, which takes a forced write on a majority.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +46,8 @@ impl PeerNodes {
         Self { cluster, connector }
     }
 
-    /// Reads the clocks of the voters. With `is_first` it waits only briefly for further voters once a majority has replied.
+    /// Reads the clocks of the voters. With `is_first` it waits only briefly for further voters once a
+    /// majority has replied.
     pub(in crate::driver) async fn clocks(
         &self,
         replica: &Replica,
@@ -112,7 +114,8 @@ impl PeerNodes {
     }
 }
 
-/// Collects the clocks of the other nodes. Once a majority is reached, counting this node, waits `straggler_timeout` for each reply.
+/// Collects the clocks of the other nodes. Once a majority is reached, counting this node, waits
+/// `straggler_timeout` for each reply.
 async fn collect_clocks(
     mut others: FuturesUnordered<impl Future<Output = Option<Timestamp>>>,
     voters: usize,

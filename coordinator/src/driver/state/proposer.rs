@@ -1,9 +1,10 @@
 //! Batches commands into Raft entries, so that concurrent decisions share one fsync.
 //!
-//! Whenever the pipeline has room for another entry, the queued commands form a batch (group commit). Up to four entries of 256 commands
-//! are in flight: enough to keep disk and network busy, yet a decision waits for at most one replication round. A decision is never
-//! delayed, because its members hold their locks meanwhile. Acknowledgements linger for the next batch, and those of the same members are
-//! merged into one command.
+//! Whenever the pipeline has room for another entry, the queued commands form a batch (group commit). Up to
+//! four entries of 256 commands are in flight: enough to keep disk and network busy, yet a decision waits for
+//! at most one replication round. A decision is never delayed, because its members hold their locks
+//! meanwhile. Acknowledgements linger for the next batch, and those of the same members are merged into one
+//! command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +14,13 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 use unanimo_core::table::{Command, CommandResult};
-use unanimo_proto::exchange::yield_to_ready_tasks;
+use unanimo_transport::exchange::yield_to_ready_tasks;
 
 use super::tasks::DriverTasks;
 use crate::raft::{ProposeError, Replica};
 
-/// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to apply.
+/// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to
+/// apply.
 const COMMANDS_PER_ENTRY: usize = 256;
 /// Maximum number of entries in flight.
 const ENTRIES_IN_FLIGHT: usize = 4;
@@ -90,8 +92,8 @@ impl Proposer {
         self.enqueue(command, Priority::Lazy).map(drop)
     }
 
-    /// Queues the command before returning, unless the queue is full, so that the returned future does not hold the command and stays
-    /// small.
+    /// Queues the command before returning, unless the queue is full, so that the returned future does not
+    /// hold the command and stays small.
     fn enqueue(
         &self,
         command: Command,
@@ -158,8 +160,8 @@ fn add(entry: &mut Vec<QueuedCommand>, next: QueuedCommand) {
     entry.push(next);
 }
 
-/// Collects commands until an urgent one arrives, the first has lingered long enough, or the entry is full. False once the queue is closed
-/// and no command is left.
+/// Collects commands until an urgent one arrives, the first has lingered long enough, or the entry is full.
+/// False once the queue is closed and no command is left.
 async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<QueuedCommand>) -> bool {
     let Some(mut next) = pending.recv().await else {
         return false;
@@ -179,7 +181,8 @@ async fn collect(pending: &mut mpsc::Receiver<QueuedCommand>, entry: &mut Vec<Qu
     }
 }
 
-/// Proposes a batch. Splits a batch that is too large for an entry, so that only a single oversized command is refused.
+/// Proposes a batch. Splits a batch that is too large for an entry, so that only a single oversized command
+/// is refused.
 async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
     entry: Vec<QueuedCommand>,
     propose_entry: impl Fn(Arc<Vec<Command>>) -> F,

@@ -65,8 +65,8 @@ impl RecentDecisions {
             .collect()
     }
 
-    /// Locks the state, and starts a new sample if `now` is outside the current one. Samples start at multiples of [`SAMPLE_SECONDS`], so
-    /// the samples of all nodes align as far as their clocks agree.
+    /// Locks the state, and starts a new sample if `now` is outside the current one. Samples start at
+    /// multiples of [`SAMPLE_SECONDS`], so the samples of all nodes align as far as their clocks agree.
     fn at(&self, now: Timestamp) -> MutexGuard<'_, DecisionSamples> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let from_unix_ms = now.unix_ms() / SAMPLE_MS * SAMPLE_MS;

@@ -1,4 +1,5 @@
-//! Exposes this node's state to the rules in [`unanimo_core::coordinator`], and converts their refusals into driver errors.
+//! Exposes this node's state to the rules in [`unanimo_core::coordinator`], and converts their refusals into
+//! driver errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

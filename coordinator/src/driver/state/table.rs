@@ -1,4 +1,5 @@
-//! Access to the replicated table: reads from this node's replica, and proposals, which are batched into Raft entries.
+//! Access to the replicated table: reads from this node's replica, and proposals, which are batched into Raft
+//! entries.
 
 use std::sync::Arc;
 
@@ -71,8 +72,8 @@ impl ReplicatedTable {
         self.proposer.propose_lazily(command)
     }
 
-    /// Like [`decide`](super::DriverState::decide), but skips the check against a lost cluster's decision, because an operator is
-    /// responsible for the proposal.
+    /// Like [`decide`](super::DriverState::decide), but skips the check against a lost cluster's decision,
+    /// because an operator is responsible for the proposal.
     pub(in crate::driver) fn record_decision(
         &self,
         proposal: Proposal,

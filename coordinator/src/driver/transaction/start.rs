@@ -50,7 +50,8 @@ impl DriverState {
         Ok(StartResult::New(handle))
     }
 
-    /// Starts delivering the recorded decision and returns it, after a proposal that does not depend on votes.
+    /// Starts delivering the recorded decision and returns it, after a proposal that does not depend on
+    /// votes.
     pub(in crate::driver) fn deliver_without_votes(
         self: &Arc<Self>,
         transaction: TransactionId,
@@ -61,8 +62,8 @@ impl DriverState {
             ProposalOutcome::Record(record) => {
                 let (active, decision) = (self.leader.running(), record.decision.clone());
                 match active.get(&transaction) {
-                    // A request has started the transaction while the proposal was in flight. A task that misses the record gets it from
-                    // its own proposal.
+                    // A request has started the transaction while the proposal was in flight. A task that
+                    // misses the record gets it from its own proposal.
                     Some(overtaken) => overtaken.inbox.send(TaskRequest::Recorded(record)),
                     None => self.start_delivery(active, transaction, record, term),
                 }
@@ -88,7 +89,8 @@ impl DriverState {
         }
     }
 
-    /// Starts the task of a transaction that is not active, unless all members have acknowledged its decision.
+    /// Starts the task of a transaction that is not active, unless all members have acknowledged its
+    /// decision.
     fn start_delivery(
         self: &Arc<Self>,
         mut active: MutexGuard<'_, ActiveTransactions>,

@@ -28,7 +28,8 @@ use crate::driver::state::table::ProposalOutcome;
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::metrics::{self, Alarm, IgnoredReply, Reply};
 
-/// A vote is overdue after this time. The transaction's in-flight slot is then available to transactions of other members.
+/// A vote is overdue after this time. The transaction's in-flight slot is then available to transactions of
+/// other members.
 const VOTE_OVERDUE: Duration = Duration::from_secs(2);
 
 /// An input of a transaction's task.
@@ -122,7 +123,8 @@ impl TransactionTask {
             epoch: term,
             watermark: None,
             answer_when: answer_when.at(shared.level()),
-            // The parent span is the call that begins the transaction. A transaction that a new leader resumes has a trace of its own.
+            // The parent span is the call that begins the transaction. A transaction that a new leader
+            // resumes has a trace of its own.
             span: Span::current().child(
                 "transaction",
                 SpanKind::Server,
@@ -143,14 +145,16 @@ impl TransactionTask {
             deciding: None,
             recording: None,
         };
-        // Boxed, because the future of `run` would otherwise hold two copies of the task, and spawning moves a future several times.
+        // Boxed, because the future of `run` would otherwise hold two copies of the task, and spawning moves
+        // a future several times.
         (Box::new(task), active)
     }
 
-    /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, the decision is forgotten, or this node
-    /// is no longer the leader.
+    /// Runs until every member has acknowledged, the remaining deliveries are left to the sweep, the decision
+    /// is forgotten, or this node is no longer the leader.
     pub(super) async fn run(mut self: Box<Self>, effects: Vec<TransactionEffect>) {
-        // The leadership may have ended before the transaction became active, and then `step_down` has sent this task no `Stop`.
+        // The leadership may have ended before the transaction became active, and then `step_down` has sent
+        // this task no `Stop`.
         if self.shared.leader.term().ok() != Some(self.term) {
             return;
         }
@@ -167,8 +171,8 @@ impl TransactionTask {
                 return;
             }
             let is_preparing = self.is_preparing();
-            // All arms are cancel safe: calls and proposals stay in `self`. The first three are polled first, because only they occur in
-            // every transaction.
+            // All arms are cancel safe: calls and proposals stay in `self`. The first three are polled first,
+            // because only they occur in every transaction.
             let event = tokio::select! {
                 biased;
                 () = self.fan_out.ready() => TaskEvent::Outcomes,
@@ -196,15 +200,16 @@ impl TransactionTask {
         }
     }
 
-    /// Whether the task has finished its work. The transaction stays active until its acknowledgements are in the table; otherwise the
-    /// sweep would redeliver its decision.
+    /// Whether the task has finished its work. The transaction stays active until its acknowledgements are in
+    /// the table; otherwise the sweep would redeliver its decision.
     fn is_over(&mut self) -> bool {
         if self.recording.is_some() {
             return false;
         }
         match self.transaction.phase() {
             TransactionPhase::Ended { .. } => true,
-            // The remaining deliveries were left to the sweep, which should not redeliver to members that have acknowledged.
+            // The remaining deliveries were left to the sweep, which should not redeliver to members that
+            // have acknowledged.
             TransactionPhase::Completing { .. } if self.fan_out.is_done() => {
                 if let Some(command) = self.transaction.acknowledged_so_far() {
                     self.record_acknowledged(command);

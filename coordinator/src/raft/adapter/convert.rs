@@ -1,4 +1,5 @@
-//! Converts openraft's types to protobuf and back, so that neither messages nor files depend on openraft's own serialization.
+//! Converts openraft's types to protobuf and back, so that neither messages nor files depend on openraft's
+//! own serialization.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use super::type_config::{
     Commands, Entry, LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
 
-/// Terms at or above this limit are refused, because a node that adopted the highest term could never start another election.
+/// Terms at or above this limit are refused, because a node that adopted the highest term could never start
+/// another election.
 const TERM_LIMIT: u64 = 1 << 63;
 
 /// A malformed message from another node.

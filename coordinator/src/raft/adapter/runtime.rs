@@ -1,8 +1,8 @@
 //! openraft's runtime: tokio, with every task watched for panics.
 //!
-//! openraft does not watch all of its tasks: a leader whose replication to a follower has panicked keeps leading, and that
-//! follower never catches up. So a panic stops the node that started the task. It does not end the process, which may run
-//! several nodes in simulations and tests.
+//! openraft does not watch all of its tasks: a leader whose replication to a follower has panicked keeps
+//! leading, and that follower never catches up. So a panic stops the node that started the task. It does not
+//! end the process, which may run several nodes in simulations and tests.
 
 use std::future::Future;
 use std::time::Duration;

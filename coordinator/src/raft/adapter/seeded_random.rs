@@ -1,7 +1,8 @@
 //! Raft's random timeouts in a simulation, reproducible from a seed.
 //!
-//! openraft's own seeded runtime keeps the seed in each task, and panics in tasks spawned by the gRPC server. This module keeps it in the
-//! thread: a simulation runs all nodes on one thread in a reproducible order. Threads without a seed use the operating system's randomness.
+//! openraft's own seeded runtime keeps the seed in each task, and panics in tasks spawned by the gRPC server.
+//! This module keeps it in the thread: a simulation runs all nodes on one thread in a reproducible order.
+//! Threads without a seed use the operating system's randomness.
 
 use std::cell::Cell;
 

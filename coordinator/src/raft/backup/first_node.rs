@@ -20,8 +20,8 @@ use crate::raft::table::applied_state::AppliedState;
 use crate::raft::table::layout::HORIZON;
 use crate::raft::{NodeId, StartError};
 
-/// Number of terms that the new cluster skips. The lost cluster may have reached later terms than the backup shows, and reusing one could
-/// give two different entries the same term and index.
+/// Number of terms that the new cluster skips. The lost cluster may have reached later terms than the backup
+/// shows, and reusing one could give two different entries the same term and index.
 const SKIPPED_TERMS: u64 = 1_000_000;
 
 /// The first node of a cluster that is restored from a lost cluster's state.
@@ -39,8 +39,8 @@ pub(crate) struct FirstNode {
 }
 
 impl FirstNode {
-    /// Writes the log and the snapshot of the node into empty folders. At its next start, the node builds its table from them and becomes
-    /// leader.
+    /// Writes the log and the snapshot of the node into empty folders. At its next start, the node builds its
+    /// table from them and becomes leader.
     ///
     /// The vote is written last: without it a node does not start on these folders.
     pub(crate) async fn write(
@@ -87,8 +87,8 @@ impl FirstNode {
         let mut known_nodes = lost.known_nodes.clone();
         known_nodes.insert(self.node.0);
         let settings = lost.settings.map(|settings| Settings {
-            // Fences off nodes of earlier versions: as the leader such a node would abort transactions that the lost cluster may have
-            // committed.
+            // Fences off nodes of earlier versions: as the leader such a node would abort transactions that
+            // the lost cluster may have committed.
             level: settings.level.max(Level::RECOVERY),
             identity: self.identity,
             predecessors: settings.predecessors.with(settings.identity),

@@ -21,15 +21,16 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) type BackupPieces = BoxStream<'static, io::Result<Vec<u8>>>;
 
 impl Replica {
-    /// Streams a consistent backup with everything that was decided before the call. The snapshot is taken when the stream is first
-    /// polled.
+    /// Streams a consistent backup with everything that was decided before the call. The snapshot is taken
+    /// when the stream is first polled.
     ///
     /// # Errors
     ///
     /// See [`propose`](Self::propose).
     pub(crate) async fn backup(&self) -> Result<BackupPieces, ProposeError> {
-        // Proposes an entry without commands, because only a leader that has all earlier entries can commit one. A read barrier may briefly
-        // succeed on a deposed leader: see docs/decisions/0009-undecided.md.
+        // Proposes an entry without commands, because only a leader that has all earlier entries can commit
+        // one. A read barrier may briefly succeed on a deposed leader: see
+        // docs/internals/decisions/0009-undecided.md.
         self.propose(Vec::<Command>::new()).await?;
         let (replica, reached) = (self.clone(), self.shared.storage.applied().last_applied);
         let taken = async move { replica.snapshot_since(reached).await.map_err(io::Error::other) };

@@ -25,8 +25,9 @@ const CACHED_BYTES: usize = 4 * 1024 * 1024;
 
 /// The state of a node whose cluster has lost its majority, with its whole log applied.
 ///
-/// The last entries may never have reached a majority, and later leaders may have decided otherwise. So entries after the commit index
-/// are applied without their decisions, and the participants determine the outcomes of those transactions.
+/// The last entries may never have reached a majority, and later leaders may have decided otherwise. So
+/// entries after the commit index are applied without their decisions, and the participants determine the
+/// outcomes of those transactions.
 pub(crate) struct Survivor {
     /// A backup of the state.
     pub(crate) backup: Arc<dyn DiskFile>,
@@ -48,8 +49,8 @@ pub(crate) struct SurvivorParts {
 }
 
 impl Survivor {
-    /// Applies the log of the survivor to a new table. The node's own table is unchanged: if the node is ever started again, its table must
-    /// not have entries that no majority confirmed.
+    /// Applies the log of the survivor to a new table. The node's own table is unchanged: if the node is ever
+    /// started again, its table must not have entries that no majority confirmed.
     pub(crate) async fn read(parts: SurvivorParts) -> Result<Self, StartError> {
         let open = |disk| SnapshotStore::open(disk, parts.cluster.clone()).map_err(StartError::Snapshots);
         let snapshots = Arc::new(open(parts.snapshots)?);

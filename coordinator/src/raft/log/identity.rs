@@ -1,4 +1,5 @@
-//! The node and cluster to which a log belongs. Stored in the log, so that a node refuses another node's data folder.
+//! The node and cluster to which a log belongs. Stored in the log, so that a node refuses another node's data
+//! folder.
 
 use unanimo_core::ClusterId;
 use unanimo_proto::internal::raft_record::Identity;

@@ -1,4 +1,5 @@
-//! The log's state in memory: vote, commit index, where each entry is in the journal, and a cache of the newest entries.
+//! The log's state in memory: vote, commit index, where each entry is in the journal, and a cache of the
+//! newest entries.
 //!
 //! Replay builds it from the records of the journal, and the store keeps it up to date. It does no IO.
 
@@ -62,8 +63,8 @@ impl LogIndex {
         }
     }
 
-    /// Replays one record. The front of the journal may have been released, so the first entry may have any index, and the
-    /// identity may come after it.
+    /// Replays one record. The front of the journal may have been released, so the first entry may have any
+    /// index, and the identity may come after it.
     pub(super) fn replay(&mut self, sequence: Sequence, payload: &[u8]) -> Result<(), StartError> {
         let corrupt = |reason: String| StartError::LogContents {
             reason: format!("record {sequence}: {reason}"),
@@ -232,7 +233,8 @@ impl LogIndex {
         self.cache_bytes -= self.slots[oldest].bytes as usize;
     }
 
-    /// Drops the entries after `last`. Returns the position after which the journal has to be truncated, if any were dropped.
+    /// Drops the entries after `last`. Returns the position after which the journal has to be truncated, if
+    /// any were dropped.
     pub(in crate::raft) fn truncate_after(&mut self, last: Option<LogId>) -> Option<Sequence> {
         let keep_below = last.map_or(0, |last| last.index + 1);
         let first = self.slots.front()?.log_id.index;
@@ -288,7 +290,8 @@ impl LogIndex {
             .collect()
     }
 
-    /// Shortens `start..end` so that its entries total at most `bytes`, but keeps at least one entry. Returns the new end.
+    /// Shortens `start..end` so that its entries total at most `bytes`, but keeps at least one entry. Returns
+    /// the new end.
     pub(super) fn end_within(&self, start: u64, end: u64, bytes: usize) -> u64 {
         let mut sum = 0;
         for index in start..end {

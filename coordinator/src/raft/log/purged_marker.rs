@@ -1,9 +1,10 @@
 //! The placeholder that a replication task gets when it reads purged entries.
 //!
-//! openraft may purge entries that a follower lacks, intending to send it a snapshot, while the replication task still reads them. No
-//! ordinary result of that read works. An empty result makes openraft send a heartbeat and repeat the read indefinitely. A result with only
-//! later entries leaves a gap. An error stops the node. So the read returns an entry that no log contains. The
-//! [network](crate::raft::network::outbound) refuses to send it, and openraft then chooses again between entries and a snapshot.
+//! openraft may purge entries that a follower lacks, intending to send it a snapshot, while the replication
+//! task still reads them. No ordinary result of that read works. An empty result makes openraft send a
+//! heartbeat and repeat the read indefinitely. A result with only later entries leaves a gap. An error stops
+//! the node. So the read returns an entry that no log contains. The [network](crate::raft::network::outbound)
+//! refuses to send it, and openraft then chooses again between entries and a snapshot.
 
 use openraft::EntryPayload;
 

@@ -1,8 +1,8 @@
 //! Purges the log after each snapshot, except for the entries that the receiver of a snapshot needs.
 //!
-//! openraft's own policy ignores transfers: under load, a follower whose transfer outlasts the retained entries would need one snapshot
-//! after another. So each transfer pins the log. The pin is temporary, because a transfer has a timeout, and its retry sends the newest
-//! snapshot.
+//! openraft's own policy ignores transfers: under load, a follower whose transfer outlasts the retained
+//! entries would need one snapshot after another. So each transfer pins the log. The pin is temporary,
+//! because a transfer has a timeout, and its retry sends the newest snapshot.
 //!
 //! Left out: openraft postpones a purge, without a limit, while a replication stream needs its entries.
 
@@ -10,8 +10,8 @@ use tokio::sync::watch;
 
 use crate::raft::handle::{Metrics, Raft};
 
-/// Runs until openraft stops. `snapshot` is the last log index of the newest snapshot, and `pinned` those of the
-/// [transfers](crate::raft::snapshot::transfers).
+/// Runs until openraft stops. `snapshot` is the last log index of the newest snapshot, and `pinned` those of
+/// the [transfers](crate::raft::snapshot::transfers).
 pub(in crate::raft) async fn run(
     raft: Raft,
     mut snapshot: watch::Receiver<u64>,

@@ -10,7 +10,8 @@ use wire::raft_record::Record as Kind;
 use crate::raft::adapter::convert::{entry_from_wire, entry_to_wire, log_id_to_wire, vote_to_wire};
 use crate::raft::adapter::type_config::{Entry, LogId, Vote};
 
-/// A record that does not depend on the state of the log. Truncations and purges do: see [`LogIndex`](super::index::LogIndex).
+/// A record that does not depend on the state of the log. Truncations and purges do: see
+/// [`LogIndex`](super::index::LogIndex).
 pub(in crate::raft) enum Record<'a> {
     Entry(&'a Entry),
     Vote(&'a Vote),

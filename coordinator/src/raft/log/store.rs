@@ -2,11 +2,11 @@
 //!
 //! Every entry, vote and commit index is one record, in the order in which openraft wrote them.
 //!
-//! * Entries are readable when `append` returns and durable when its callback runs. Appends share forced writes (group
-//!   commit).
+//! * Entries are readable when `append` returns and durable when its callback runs. Appends share forced
+//!   writes (group commit).
 //! * A vote and a truncation are durable on return.
-//! * Truncating the journal also removes votes and commit indexes after the last kept entry, and purging removes those
-//!   before the first entry. So the records of truncations and purges repeat that state.
+//! * Truncating the journal also removes votes and commit indexes after the last kept entry, and purging
+//!   removes those before the first entry. So the records of truncations and purges repeat that state.
 //! * The commit index is not forced to disk: losing it only delays the next start.
 //!
 //! The newest entries are cached in memory; older ones are read from the journal.
@@ -46,7 +46,8 @@ pub(in crate::raft) struct LogStore {
 struct LogStoreState {
     journal: Journal,
     index: Mutex<LogIndex>,
-    /// The snapshots, which have to cover all purged entries. None while a restore writes the first vote, and in tests of the log alone.
+    /// The snapshots, which have to cover all purged entries. None while a restore writes the first vote, and
+    /// in tests of the log alone.
     snapshots: Option<Arc<SnapshotStore>>,
 }
 
@@ -240,7 +241,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 };
                 match self.shared.journal.read(sequence) {
                     Ok(payload) => entries.push(decode_entry(payload, log_id)?),
-                    // The entry was truncated or purged since `find`. The index is updated before the journal, so a retry sees the change.
+                    // The entry was truncated or purged since `find`. The index is updated before the
+                    // journal, so a retry sees the change.
                     Err(ReadError::Truncated { .. } | ReadError::Released { .. })
                         if self.lock().sequence_of(log_id) != Some(sequence) =>
                     {
@@ -390,8 +392,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let keep = log.first_sequence().unwrap_or(self.shared.journal.next());
             let journal = self.shared.journal.clone();
             self.shared.journal.append(log.purge_record(), move |result| {
-                // Old records are released only once the purge record is durable, because until then they may hold the only copy of the
-                // vote.
+                // Old records are released only once the purge record is durable, because until then they may
+                // hold the only copy of the vote.
                 if result.is_ok() {
                     journal.release_before(keep);
                 }

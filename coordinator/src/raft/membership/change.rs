@@ -1,7 +1,8 @@
 //! Forming a cluster, and adding and removing nodes.
 //!
-//! A change has two steps (joint consensus). Changes run one at a time, in tasks of their own, so that a cancelled call does not
-//! leave the cluster between the steps. If the leader dies between them, the next change first finishes the interrupted one.
+//! A change has two steps (joint consensus). Changes run one at a time, in tasks of their own, so that a
+//! cancelled call does not leave the cluster between the steps. If the leader dies between them, the next
+//! change first finishes the interrupted one.
 //!
 //! Raising the level is serialised with membership changes, because every member has to support it.
 
@@ -26,12 +27,13 @@ use crate::raft::types::NodeId;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Replica {
-    /// Forms a new cluster of these members, which have to include this node. If several nodes call this, the members have to be
-    /// the same.
+    /// Forms a new cluster of these members, which have to include this node. If several nodes call this, the
+    /// members have to be the same.
     ///
     /// # Errors
     ///
-    /// [`MembershipError::Formed`] if this node belongs to a cluster already, [`MembershipError::NotAMember`].
+    /// [`MembershipError::Formed`] if this node belongs to a cluster already,
+    /// [`MembershipError::NotAMember`].
     pub(crate) async fn form(&self, members: BTreeMap<NodeId, String>) -> Result<(), MembershipError> {
         let nodes: BTreeMap<u64, BasicNode> = members
             .into_iter()
@@ -47,9 +49,10 @@ impl Replica {
         }
     }
 
-    /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error the node may remain a learner; a retry
-    /// continues from there. An existing member's address is updated; for a voter at this address the call is a no-op. The caller has to
-    /// check that the node answers, and pass the highest level that it supports as `highest`.
+    /// Adds an empty node as a learner, and makes it a voter once it has caught up. After an error the node
+    /// may remain a learner; a retry continues from there. An existing member's address is updated; for a
+    /// voter at this address the call is a no-op. The caller has to check that the node answers, and pass the
+    /// highest level that it supports as `highest`.
     ///
     /// # Errors
     ///
@@ -91,14 +94,16 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// [`MembershipError::NoMember`] for a node that never was a member, and [`MembershipError::LastVoter`] for the only voter.
+    /// [`MembershipError::NoMember`] for a node that never was a member, and [`MembershipError::LastVoter`]
+    /// for the only voter.
     pub(crate) async fn remove_node(&self, node: NodeId) -> Result<(), MembershipError> {
         self.change(move |replica| async move { replica.try_remove(node).await })
             .await
     }
 
-    /// Removes a learner that acknowledges no heartbeats and whose process `is_dead`. Missing heartbeats alone prove nothing: the node may
-    /// be installing a snapshot. Returns whether the learner was removed. `is_dead` runs after earlier changes have ended.
+    /// Removes a learner that acknowledges no heartbeats and whose process `is_dead`. Missing heartbeats
+    /// alone prove nothing: the node may be installing a snapshot. Returns whether the learner was removed.
+    /// `is_dead` runs after earlier changes have ended.
     pub(crate) async fn remove_dead_learner(
         &self,
         node: NodeId,
@@ -211,7 +216,8 @@ impl Replica {
         let metrics = self.require_leader()?;
         let membership = &metrics.membership_config;
         if membership.get_node(&node.0).is_none() {
-            // Another leader may have changed the members meanwhile. Confirming the leadership also updates the known nodes.
+            // Another leader may have changed the members meanwhile. Confirming the leadership also updates
+            // the known nodes.
             self.prove_leadership(metrics.current_term).await?;
             return match self.shared.storage.applied().known_nodes.contains(&node.0) {
                 true => Ok(()),
@@ -262,7 +268,8 @@ impl Replica {
         self.require_leader().map(drop)
     }
 
-    /// Applies a change, unless the cluster would have no quorum afterwards. Every change passes through here.
+    /// Applies a change, unless the cluster would have no quorum afterwards. Every change passes through
+    /// here.
     async fn change_membership(
         &self,
         changes: ChangeMembers<u64, BasicNode>,
@@ -278,7 +285,8 @@ impl Replica {
         self.require_leader()?;
         match self.shared.raft.change_membership(changes, retain).await {
             Ok(changed) => {
-                // Waits until the metrics show the change, because the next change and `status` read the members from the metrics.
+                // Waits until the metrics show the change, because the next change and `status` read the
+                // members from the metrics.
                 let shown = |metrics: &Metrics| {
                     !leads(metrics) || *metrics.membership_config.log_id() >= Some(changed.log_id)
                 };
@@ -286,7 +294,8 @@ impl Replica {
                 drop(wait.metrics(shown, "change shown").await);
                 Ok(())
             }
-            // Even `ForwardToLeader` is an indefinite error: a change of voters takes two entries, and the first may be committed.
+            // Even `ForwardToLeader` is an indefinite error: a change of voters takes two entries, and the
+            // first may be committed.
             Err(RaftError::APIError(error)) => Err(MembershipError::Unknown {
                 reason: error.to_string(),
             }),
@@ -294,8 +303,8 @@ impl Replica {
         }
     }
 
-    /// Sends a heartbeat, and returns the nodes that acknowledge it, including this one. Waits until `is_sufficient` accepts these nodes,
-    /// or for an election timeout.
+    /// Sends a heartbeat, and returns the nodes that acknowledge it, including this one. Waits until
+    /// `is_sufficient` accepts these nodes, or for an election timeout.
     pub(super) async fn answering(
         &self,
         is_sufficient: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync,
@@ -319,7 +328,8 @@ impl Replica {
     }
 }
 
-/// Refuses a node that does not support the cluster's level: it would stop at the first entry that it cannot apply.
+/// Refuses a node that does not support the cluster's level: it would stop at the first entry that it cannot
+/// apply.
 fn check_level(
     node: NodeId,
     address: &str,

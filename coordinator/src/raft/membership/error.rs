@@ -19,13 +19,14 @@ pub(crate) enum MembershipError {
     /// This node is not the leader. Nothing was changed.
     #[error("this node is not the leader{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} is", leader.node)))]
     NotLeader { leader: Option<Leader> },
-    /// The id belonged to a removed node. A node that lost its data may have forgotten its votes, so it has to return under a
-    /// new id.
+    /// The id belonged to a removed node. A node that lost its data may have forgotten its votes, so it has
+    /// to return under a new id.
     #[error("node id {node} was used before and cannot be reused; choose a new id")]
     UsedBefore { node: NodeId },
     #[error("node {node} is not a member of the cluster")]
     NoMember { node: NodeId },
-    /// The new node stopped answering before it became a voter, and was removed. It may be added again if it keeps its data folder.
+    /// The new node stopped answering before it became a voter, and was removed. It may be added again if it
+    /// keeps its data folder.
     #[error(
         "node {node} stopped answering before it had caught up, and is not a member. Start it with its own data folder, then \
          add it again"
@@ -33,7 +34,8 @@ pub(crate) enum MembershipError {
     LearnerRemoved { node: NodeId },
     #[error("node {node} is the last voter of the cluster and cannot be removed")]
     LastVoter { node: NodeId },
-    /// The change would leave the cluster without a reachable majority of voters. It was not made, but a new node may remain a learner.
+    /// The change would leave the cluster without a reachable majority of voters. It was not made, but a new
+    /// node may remain a learner.
     #[error(
         "refused, because the cluster would have no quorum: {0}. Start the unreachable nodes first, or remove one of them \
          instead"
@@ -47,10 +49,12 @@ pub(crate) enum MembershipError {
     /// The successor cannot lead yet. This node remains the leader.
     #[error("node {node} lacks {entries} entries of the log; try again when it has caught up")]
     Lagging { node: NodeId, entries: u64 },
-    /// The successor's current Raft vote differs from this leader's, because it has seen another election. Nothing was changed.
+    /// The successor's current Raft vote differs from this leader's, because it has seen another election.
+    /// Nothing was changed.
     #[error("node {node} refused the leadership because it has seen another election; try again")]
     VoteChanged { node: NodeId },
-    /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer. Nothing was changed.
+    /// No quorum confirmed the read barrier before a change, or the pending proposals before a transfer.
+    /// Nothing was changed.
     #[error("timed out waiting for a quorum; nothing was changed, try again")]
     Unconfirmed,
     /// An earlier change ran for the whole timeout. Nothing was changed.

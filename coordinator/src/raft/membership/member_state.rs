@@ -60,9 +60,9 @@ impl Replica {
 
     /// Whether the log proves that a removed node never was a voter.
     ///
-    /// The id of a removed voter is not reused, because the node may have voted, or acknowledged entries as part of their commit quorum. A
-    /// learner has done neither. A voter's id never returns as a learner, so it suffices that the log lists the node as a learner and never
-    /// as a voter.
+    /// The id of a removed voter is not reused, because the node may have voted, or acknowledged entries as
+    /// part of their commit quorum. A learner has done neither. A voter's id never returns as a learner, so
+    /// it suffices that the log lists the node as a learner and never as a voter.
     async fn was_only_learner(&self, node: NodeId) -> Result<bool, MembershipError> {
         let mut log = self.shared.storage.log().clone();
         let (purged, last) = log.bounds();
@@ -72,7 +72,8 @@ impl Replica {
             let until = end.min(from + PAGE);
             let entries = log.try_get_log_entries(from..until).await;
             let entries = entries.map_err(|error| MembershipError::Failed(error.to_string()))?;
-            // A short page means a concurrent purge, which may have removed the promotion of a learner seen in earlier pages.
+            // A short page means a concurrent purge, which may have removed the promotion of a learner seen
+            // in earlier pages.
             if (entries.len() as u64) < until - from {
                 was_learner = false;
             }

@@ -1,7 +1,7 @@
 //! Refuses membership changes after which the cluster would have no quorum.
 //!
-//! A membership is in force once the leader has appended it. If a majority of the new voters is not reachable, the cluster can commit
-//! nothing, not even the reverse change.
+//! A membership is in force once the leader has appended it. If a majority of the new voters is not
+//! reachable, the cluster can commit nothing, not even the reverse change.
 
 use std::collections::BTreeSet;
 use std::fmt;

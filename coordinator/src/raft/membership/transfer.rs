@@ -1,8 +1,8 @@
 //! Leadership transfer to another voter.
 //!
-//! openraft's own transfer stops heartbeats and proposals until another node leads, without a timeout. So this module blocks proposals,
-//! sends openraft's transfer request itself, and resumes proposals once another node leads or after a timeout. This node leads until
-//! another is elected.
+//! openraft's own transfer stops heartbeats and proposals until another node leads, without a timeout. So
+//! this module blocks proposals, sends openraft's transfer request itself, and resumes proposals once another
+//! node leads or after a timeout. This node leads until another is elected.
 
 use openraft::network::RPCOption;
 use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
@@ -14,16 +14,18 @@ use crate::raft::handle::Metrics;
 use crate::raft::replica::Replica;
 use crate::raft::types::NodeId;
 
-/// The largest lag, in entries, with which a node may become voter or leader. The node catches up on such a lag quickly.
+/// The largest lag, in entries, with which a node may become voter or leader. The node catches up on such a
+/// lag quickly.
 pub(super) const MAX_LAG: u64 = 1000;
 
 impl Replica {
-    /// Transfers leadership to another voter, and returns once the successor leads. Does nothing if this node is the successor.
+    /// Transfers leadership to another voter, and returns once the successor leads. Does nothing if this node
+    /// is the successor.
     ///
     /// # Errors
     ///
-    /// After any error except [`MembershipError::NotLeader`], [`MembershipError::TransferTimedOut`] and [`MembershipError::Failed`] this
-    /// node still leads.
+    /// After any error except [`MembershipError::NotLeader`], [`MembershipError::TransferTimedOut`] and
+    /// [`MembershipError::Failed`] this node still leads.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let metrics = self.require_leader()?;
         if to == self.shared.options.node {
@@ -47,7 +49,8 @@ impl Replica {
             return Err(MembershipError::Lagging { node: to, entries });
         }
         let deadline = Instant::now() + self.election_timeout();
-        // Blocks proposals: entries appended after the transfer request would leave the successor with too short a log to be elected.
+        // Blocks proposals: entries appended after the transfer request would leave the successor with too
+        // short a log to be elected.
         let Ok(blocked_proposals) = timeout_at(deadline, self.shared.proposal_lock.write()).await else {
             return Err(MembershipError::Unconfirmed);
         };

@@ -1,8 +1,9 @@
 //! The addresses of other nodes: the address in the membership is tried before the configured address.
 //!
-//! If all nodes restart at new addresses, the replicated membership is stale everywhere, and nodes find each other only through their
-//! configurations. A wrong address does no harm: messages name their receiver, and other nodes refuse them. If a member has moved and a
-//! stale copy runs at its old address, the copy refuses messages, too: see [`stale_copy`](super::stale_copy).
+//! If all nodes restart at new addresses, the replicated membership is stale everywhere, and nodes find each
+//! other only through their configurations. A wrong address does no harm: messages name their receiver, and
+//! other nodes refuse them. If a member has moved and a stale copy runs at its old address, the copy refuses
+//! messages, too: see [`stale_copy`](super::stale_copy).
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -47,8 +48,8 @@ impl Addresses {
         Listing::of(node, &metrics.membership_config)
     }
 
-    /// A node's address in the membership, then its configured address. `default` replaces the former if no known membership lists the
-    /// node.
+    /// A node's address in the membership, then its configured address. `default` replaces the former if no
+    /// known membership lists the node.
     pub(in crate::raft) fn all(&self, node: u64, default: &str) -> Vec<String> {
         let listed = self.listing(node).map(|listing| listing.address);
         let mut all = vec![listed.unwrap_or_else(|| default.to_owned())];

@@ -1,7 +1,9 @@
-//! Batches the commit indexes that the leader sends to one follower. It only delays and merges requests, as a slow network may.
+//! Batches the commit indexes that the leader sends to one follower. It only delays and merges requests, as a
+//! slow network may.
 //!
-//! openraft sends a request without entries after every commit, and each costs leader and follower as much as a request with entries. Such
-//! a request lingers, and its commit index is piggybacked on the next entries. Entries are never delayed.
+//! openraft sends a request without entries after every commit, and each costs leader and follower as much as
+//! a request with entries. Such a request lingers, and its commit index is piggybacked on the next entries.
+//! Entries are never delayed.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -16,7 +18,8 @@ use crate::raft::adapter::type_config::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Linger of commit indexes. Reads stay correct, because a follower asks the leader about any decision that it has not applied.
+/// Linger of commit indexes. Reads stay correct, because a follower asks the leader about any decision that
+/// it has not applied.
 const LINGER: Duration = Duration::from_millis(20);
 
 pub(in crate::raft) struct AppendBatcher<S> {
@@ -67,7 +70,8 @@ impl<S: Stream<Item = Request> + Unpin> Stream for AppendBatcher<S> {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Request>> {
         while let Poll::Ready(next) = self.poll_request(context) {
-            // The end of the stream ends the linger, because openraft waits for the reply to its last request.
+            // The end of the stream ends the linger, because openraft waits for the reply to its last
+            // request.
             let Some(request) = next else {
                 return Poll::Ready(self.lingering.take());
             };

@@ -19,13 +19,14 @@ use crate::raft::adapter::type_config::TypeConfig;
 type AppendResult = StreamAppendResult<TypeConfig>;
 pub(super) type Replies<'a> = BoxStream<'a, Result<AppendResult, RpcError>>;
 
-/// Sends the requests until one fails `Network::check_append`. The stream of replies ends with the first error.
+/// Sends the requests until one fails `Network::check_append`. The stream of replies ends with the first
+/// error.
 pub(super) async fn replicate<S>(peer: &mut RaftPeer, mut input: S) -> Result<Replies<'_>, RpcError>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    // Wait for a request before connecting: after an error openraft backs off inside this stream, and without the wait a dead
-    // node would be called in a hot loop.
+    // Wait for a request before connecting: after an error openraft backs off inside this stream, and without
+    // the wait a dead node would be called in a hot loop.
     let first = if mutants::is_on(Mutant::F3) {
         None
     } else {
@@ -76,8 +77,8 @@ where
             }
         });
     let requests = peer.request(requests);
-    // openraft's own timeout is one heartbeat. On a busy machine, connecting alone may take longer, so with that timeout no message would
-    // ever arrive.
+    // openraft's own timeout is one heartbeat. On a busy machine, connecting alone may take longer, so with
+    // that timeout no message would ever arrive.
     let timeout = peer.network.reply_timeout;
     let replies = peer
         .call(RPCTypes::AppendEntries, timeout, client.append(requests))
@@ -120,7 +121,8 @@ impl ReplyStream<'_> {
     /// The next reply; none after the follower has closed the stream.
     async fn receive(&mut self) -> Result<Option<AppendResult>, RpcError> {
         let timeout = self.peer.network.reply_timeout;
-        // An idle leader sends nothing. So the timeout applies only to requests that were sent before the wait began.
+        // An idle leader sends nothing. So the timeout applies only to requests that were sent before the
+        // wait began.
         let mut expected = self.requests.sent.load(Ordering::Relaxed);
         loop {
             // Cancel safe: a partly received message stays in the stream.

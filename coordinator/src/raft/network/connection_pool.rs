@@ -1,8 +1,8 @@
 //! Idle connections to other nodes, reused by later clients.
 //!
-//! openraft creates a client for each vote request and each leadership. If every client connected anew, an election on a busy
-//! machine, where connecting takes longer than the timeout of a vote, could never succeed. A pooled connection is established in
-//! the background, and the next client finds it ready.
+//! openraft creates a client for each vote request and each leadership. If every client connected anew, an
+//! election on a busy machine, where connecting takes longer than the timeout of a vote, could never succeed.
+//! A pooled connection is established in the background, and the next client finds it ready.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,8 +13,8 @@ use tonic::transport::Channel;
 use unanimo_proto::internal::raft_client::RaftClient;
 use unanimo_proto::misdirection::ConnectionAge;
 
-/// Maximum number of idle connections per node. openraft has four clients for a node at a time: for entries, heartbeats, votes and
-/// snapshots.
+/// Maximum number of idle connections per node. openraft has four clients for a node at a time: for entries,
+/// heartbeats, votes and snapshots.
 const IDLE_PER_NODE: usize = 4;
 
 pub(super) struct Connection {
@@ -27,8 +27,8 @@ pub(super) struct Connection {
 }
 
 pub(super) enum ConnectionState {
-    /// No reply so far. `is_dead` ignores this state, because connecting may take long on a busy machine, and a replacement would have to
-    /// connect again.
+    /// No reply so far. `is_dead` ignores this state, because connecting may take long on a busy machine, and
+    /// a replacement would have to connect again.
     Connecting,
     Answering,
     /// The connection has worked before, but a later call has no reply yet.
@@ -38,7 +38,8 @@ pub(super) enum ConnectionState {
 }
 
 impl Connection {
-    /// Records the start of a call. Must run before the call, because openraft may cancel the call before it times out.
+    /// Records the start of a call. Must run before the call, because openraft may cancel the call before it
+    /// times out.
     pub(super) fn note_call(&mut self) {
         if matches!(self.state, ConnectionState::Answering) {
             self.state = ConnectionState::AwaitingReply {
@@ -65,7 +66,8 @@ pub(super) struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    /// The most recently used connection to this address. Closes dead connections, and connections to other addresses of the node.
+    /// The most recently used connection to this address. Closes dead connections, and connections to other
+    /// addresses of the node.
     pub(in crate::raft) fn take(&self, node: u64, address: &str, timeout: Duration) -> Option<Connection> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = idle.get_mut(&node)?;

@@ -1,12 +1,13 @@
 //! Failure detector for the leader's process: starts an election without waiting for Raft's timeouts.
 //!
-//! Raft waits for the leader's lease to expire and then for an election timeout, about a second in all, because a silent leader may just be
-//! slow. A dead process differs from a slow one: its connections break, and new ones are refused. So each follower keeps a health stream to
-//! the leader. When this stream or a stream of the leader's requests breaks, the follower probes the leader, and starts an election if the
+//! Raft waits for the leader's lease to expire and then for an election timeout, about a second in all,
+//! because a silent leader may just be slow. A dead process differs from a slow one: its connections break,
+//! and new ones are refused. So each follower keeps a health stream to the leader. When this stream or a
+//! stream of the leader's requests breaks, the follower probes the leader, and starts an election if the
 //! connection is refused or another node answers. Any other result, such as a timeout, is left to Raft.
 //!
-//! A false positive costs time, not safety. Every winner of an election has all committed entries, and a leader that was alive steps
-//! down. Ignoring the lease is safe because no read relies on it: see
+//! A false positive costs time, not safety. Every winner of an election has all committed entries, and a
+//! leader that was alive steps down. Ignoring the lease is safe because no read relies on it: see
 //! [`Replica::read_barrier`](crate::raft::Replica::read_barrier).
 
 use std::cmp::Reverse;
@@ -26,8 +27,8 @@ use tonic::{Code, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::{ClusterId, causes};
-use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient};
+use unanimo_transport::Connector;
 
 use super::addresses::Addresses;
 use super::leader_contact::LeaderContact;
@@ -35,7 +36,8 @@ use crate::raft::adapter::type_config::Vote;
 use crate::raft::handle::Raft;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Maximum number of probes. A dying process may close its listener after its connections, so a single probe may still be accepted.
+/// Maximum number of probes. A dying process may close its listener after its connections, so a single probe
+/// may still be accepted.
 const PROBES: u32 = 5;
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for reading another voter's last log position. Short, because its host may be down, too.
@@ -69,8 +71,9 @@ struct Candidate {
 }
 
 impl Candidate {
-    /// Whether this voter starts its election before `other`. The voter with the longest log goes first. If a voter with a shorter log
-    /// went first, it would vote for itself and not get the other's vote, so the term could end without a winner.
+    /// Whether this voter starts its election before `other`. The voter with the longest log goes first. If a
+    /// voter with a shorter log went first, it would vote for itself and not get the other's vote, so the
+    /// term could end without a winner.
     fn precedes(self, other: Self) -> bool {
         (self.last_log, Reverse(self.node)) > (other.last_log, Reverse(other.node))
     }
@@ -185,8 +188,8 @@ impl LeaderWatch {
     /// Number of voters that precede this one in elections, without the leader.
     async fn voters_ahead(&self, leader: u64) -> u32 {
         let mut candidates = self.candidates(leader).await;
-        // The voters must agree on the order of elections, and entries still in flight from the leader may change it. So the log positions
-        // are reread until they are stable.
+        // The voters must agree on the order of elections, and entries still in flight from the leader may
+        // change it. So the log positions are reread until they are stable.
         for _ in 1..LOG_READS {
             let before = std::mem::replace(&mut candidates, self.candidates(leader).await);
             if candidates == before {
@@ -198,7 +201,8 @@ impl LeaderWatch {
         u32::try_from(ahead.count()).unwrap_or(u32::MAX)
     }
 
-    /// This voter and the others, without the leader. A voter that does not reply is assumed to have a log as long as this node's.
+    /// This voter and the others, without the leader. A voter that does not reply is assumed to have a log as
+    /// long as this node's.
     async fn candidates(&self, leader: u64) -> (Candidate, Vec<Candidate>) {
         let (node, last_log, membership) = {
             let metrics = self.raft.metrics();

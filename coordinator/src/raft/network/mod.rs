@@ -1,4 +1,5 @@
-//! Raft's messages between nodes: the client, the service, the addresses of nodes, and the failure detector for the leader.
+//! Raft's messages between nodes: the client, the service, the addresses of nodes, and the failure detector
+//! for the leader.
 
 pub(super) mod addresses;
 pub(super) mod append_batcher;

@@ -1,9 +1,10 @@
-//! State shared by all clients of this node: its cluster, identity and vote, the addresses of other nodes, and connections to them.
+//! State shared by all clients of this node: its cluster, identity and vote, the addresses of other nodes,
+//! and connections to them.
 //!
-//! A request is sent only under this node's current vote. A replication task of openraft may outlive this node's
-//! leadership, and puts the current commit index into its next request. If the successor has advanced that index, the
-//! request would claim, under the old vote, that entries of a later term are committed, and a follower that still knows the old
-//! vote would commit its own entries at those indexes.
+//! A request is sent only under this node's current vote. A replication task of openraft may outlive this
+//! node's leadership, and puts the current commit index into its next request. If the successor has advanced
+//! that index, the request would claim, under the old vote, that entries of a later term are committed, and a
+//! follower that still knows the old vote would commit its own entries at those indexes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use unanimo_core::ClusterId;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::identity::add_cluster_identity;
-use unanimo_proto::transport::Connector;
+use unanimo_transport::Connector;
 
 use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
@@ -37,7 +38,8 @@ pub(in crate::raft) struct Network {
     pub(super) followers: Arc<Reachability>,
     pub(super) voters: Arc<Reachability>,
     pub(super) background: DiskExecutor,
-    /// Timeout of a reply in a stream. Tolerates short stalls of a follower's disk, because a new stream costs more than the wait.
+    /// Timeout of a reply in a stream. Tolerates short stalls of a follower's disk, because a new stream
+    /// costs more than the wait.
     pub(super) reply_timeout: Duration,
     transfers: SnapshotTransfers,
     log: LogStore,
@@ -89,8 +91,9 @@ impl Network {
         &self.transfers
     }
 
-    /// Refuses to send under a vote that this node no longer holds. Must run after the request is built: openraft saves a new vote before
-    /// it acts on it, so a request that contains data from a later vote then always fails this check.
+    /// Refuses to send under a vote that this node no longer holds. Must run after the request is built:
+    /// openraft saves a new vote before it acts on it, so a request that contains data from a later vote then
+    /// always fails this check.
     pub(super) fn check_vote(&self, vote: &Vote) -> Result<(), String> {
         let held = self.log.vote();
         if held.is_some_and(|held| held.leader_id == vote.leader_id) || mutants::is_on(Mutant::M34) {

@@ -1,8 +1,9 @@
 //! The connection to one node: timeouts, fallback to another address, and replacement of dead connections.
 //!
-//! A lost TCP segment can leave an HTTP/2 connection dead while the channel keeps sending calls into it. So every wait has a timeout,
-//! channels have keep-alive, and a connection is replaced after a few timeouts in a row. openraft cancels heartbeats before they time out,
-//! so a connection that stays silent for the reply timeout is replaced, too. A connection that reaches the wrong node is also replaced.
+//! A lost TCP segment can leave an HTTP/2 connection dead while the channel keeps sending calls into it. So
+//! every wait has a timeout, channels have keep-alive, and a connection is replaced after a few timeouts in a
+//! row. openraft cancels heartbeats before they time out, so a connection that stays silent for the reply
+//! timeout is replaced, too. A connection that reaches the wrong node is also replaced.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tonic::{Code, Status};
 use unanimo_core::with_causes;
 use unanimo_proto::internal::raft_client::RaftClient;
 use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
-use unanimo_proto::transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::MAX_MESSAGE_BYTES;
 
 use super::connection_pool::{Connection, ConnectionState};
 use super::outbound::Network;
@@ -26,7 +27,8 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 
 const TIMEOUTS_PER_CONNECTION: u32 = 3;
 
-/// A client of one node. openraft uses one each for entries, heartbeats, votes and snapshots, so that they do not delay each other.
+/// A client of one node. openraft uses one each for entries, heartbeats, votes and snapshots, so that they do
+/// not delay each other.
 pub(in crate::raft) struct RaftPeer {
     pub(in crate::raft) network: Network,
     pub(in crate::raft) target: u64,
@@ -96,8 +98,8 @@ impl RaftPeer {
         &self.address
     }
 
-    /// Wraps a message in a request. Its metadata carry the cluster's identity, and the target's listing if the membership lists the target
-    /// at an address other than the one being called.
+    /// Wraps a message in a request. Its metadata carry the cluster's identity, and the target's listing if
+    /// the membership lists the target at an address other than the one being called.
     pub(in crate::raft) fn request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         self.network.add_identity(request.metadata_mut());
@@ -174,8 +176,8 @@ impl RaftPeer {
     }
 }
 
-/// openraft backs off after `Unreachable`, and retries immediately after `Network`. So `Network` is only for an established connection that
-/// broke.
+/// openraft backs off after `Unreachable`, and retries immediately after `Network`. So `Network` is only for
+/// an established connection that broke.
 fn rpc_error(status: &Status) -> RpcError {
     let reason = with_causes(status.message().to_owned(), status);
     if status.code() == Code::Cancelled {
@@ -184,7 +186,8 @@ fn rpc_error(status: &Status) -> RpcError {
     not_sent(reason)
 }
 
-/// The error for a request that was not sent, or whose call failed. openraft backs off, then decides anew what to send.
+/// The error for a request that was not sent, or whose call failed. openraft backs off, then decides anew
+/// what to send.
 pub(super) fn not_sent(reason: String) -> RpcError {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }

@@ -1,7 +1,8 @@
-//! Logs once when a node becomes unreachable for replication or for vote requests, and once when it answers again.
+//! Logs once when a node becomes unreachable for replication or for vote requests, and once when it answers
+//! again.
 //!
-//! openraft logs dozens of messages a second for each dead node. [`LOG_FILTER`](crate::LOG_FILTER) suppresses those, and this module
-//! replaces them.
+//! openraft logs dozens of messages a second for each dead node. [`LOG_FILTER`](crate::LOG_FILTER) suppresses
+//! those, and this module replaces them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -12,7 +13,8 @@ use tokio::time::Instant;
 
 use crate::raft::types::NodeId;
 
-/// Failed vote requests that are further apart than this count as separate outages, because a node sends them only during elections.
+/// Failed vote requests that are further apart than this count as separate outages, because a node sends them
+/// only during elections.
 const OUTAGE_GAP: Duration = Duration::from_secs(30);
 
 /// The calls whose failures are tracked.

@@ -1,8 +1,8 @@
 //! Keeps a node that lost its log from voting twice in a term.
 //!
-//! A node with an empty log is either new or has lost its data. It answers no other node before it is admitted as new. Before its first
-//! vote or acknowledgement, it writes the `Formed` marker outside of the log. If the log is lost later, the marker shows that the node is
-//! not new.
+//! A node with an empty log is either new or has lost its data. It answers no other node before it is
+//! admitted as new. Before its first vote or acknowledgement, it writes the `Formed` marker outside of the
+//! log. If the log is lost later, the marker shows that the node is not new.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,12 +53,14 @@ impl RejoinGuard {
         self.admitted.load(Ordering::Acquire)
     }
 
-    /// Has to run before every reply that other nodes count towards a quorum: votes, and acknowledgements of entries and snapshots.
+    /// Has to run before every reply that other nodes count towards a quorum: votes, and acknowledgements of
+    /// entries and snapshots.
     pub(super) async fn ensure_marked(self: &Arc<Self>) -> Result<(), Status> {
         if self.marked.load(Ordering::Acquire) {
             return Ok(());
         }
-        // The write runs in its own task. Otherwise a cancelled call would drop it, and no later call could retry it.
+        // The write runs in its own task. Otherwise a cancelled call would drop it, and no later call could
+        // retry it.
         let writing = tokio::spawn(Arc::clone(self).mark());
         if let Err(error) = writing.await {
             self.failure

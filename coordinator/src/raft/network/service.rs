@@ -1,9 +1,11 @@
 //! The gRPC service for Raft's messages from other nodes.
 //!
-//! Refuses messages for another cluster or node, everything before this node is [admitted](super::rejoin_guard), and everything if this
-//! node is a [stale copy](super::stale_copy) of a member.
+//! Refuses messages for another cluster or node, everything before this node is
+//! [admitted](super::rejoin_guard), and everything if this node is a [stale copy](super::stale_copy) of a
+//! member.
 //!
-//! Two clusters may have the same name and node ids if they were restored from one backup. Their identities distinguish them.
+//! Two clusters may have the same name and node ids if they were restored from one backup. Their identities
+//! distinguish them.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +37,7 @@ use crate::raft::types::{NodeId, ReplicaOptions};
 
 type RaftState = openraft::RaftState<TypeConfig>;
 
-/// Serves Raft's messages. Its gRPC server needs the message limits of [`unanimo_proto::transport`].
+/// Serves Raft's messages. Its gRPC server needs the message limits of [`unanimo_transport`].
 #[derive(Clone)]
 pub(crate) struct RaftService {
     cluster: ClusterId,
@@ -49,7 +51,8 @@ pub(crate) struct RaftService {
     rejoin_guard: Arc<RejoinGuard>,
     leader_contact: Arc<LeaderContact>,
     lag: Arc<LagMeter>,
-    /// Ends the request streams at shutdown. Otherwise the open stream of an idle leader would keep the server running.
+    /// Ends the request streams at shutdown. Otherwise the open stream of an idle leader would keep the
+    /// server running.
     stopping: CancellationToken,
 }
 
@@ -116,8 +119,8 @@ impl RaftService {
         self.check_target(&request.cluster, request.target)?;
         self.leader_contact.note_message();
         let request = append::from_wire(request)?;
-        // Refuses a commit index from a later term than the sender's vote. It could make this node apply uncommitted entries: see
-        // `outbound`.
+        // Refuses a commit index from a later term than the sender's vote. It could make this node apply
+        // uncommitted entries: see `outbound`.
         if let Some(committed) = request.leader_commit
             && **committed.committed_leader_id() > request.vote.leader_id.term
         {

@@ -70,8 +70,8 @@ impl SnapshotIntake {
         Ok(snapshot)
     }
 
-    /// Runs a blocking operation on the snapshot file. `InvalidData` means that the snapshot is bad. Any other error, from the disk or an
-    /// unsupported level, fails the replica (R10).
+    /// Runs a blocking operation on the snapshot file. `InvalidData` means that the snapshot is bad. Any
+    /// other error, from the disk or an unsupported level, fails the replica (R10).
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,

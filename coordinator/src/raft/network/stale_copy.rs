@@ -1,11 +1,13 @@
 //! Fences off a stale copy: a node started from the data folder that a member left behind when it moved.
 //!
-//! The log in that folder ends before the entry with the member's new address. So the copy acts as the member at the old address, which the
-//! configurations of other nodes may still have. Therefore, a caller that uses an address other than the one in the membership sends the
-//! member's [`Listing`] in the metadata of its call. The receiver is a copy if its log ends before the listing's entry and it still runs at
-//! the address that its own log lists. The copy refuses the call, so it neither votes nor acknowledges anything.
+//! The log in that folder ends before the entry with the member's new address. So the copy acts as the member
+//! at the old address, which the configurations of other nodes may still have. Therefore, a caller that uses
+//! an address other than the one in the membership sends the member's [`Listing`] in the metadata of its
+//! call. The receiver is a copy if its log ends before the listing's entry and it still runs at the address
+//! that its own log lists. The copy refuses the call, so it neither votes nor acknowledges anything.
 //!
-//! A member that has just moved is not mistaken for a copy, because its log lists the old address and it runs at the new one.
+//! A member that has just moved is not mistaken for a copy, because its log lists the old address and it runs
+//! at the new one.
 //!
 //! Limitation: the copy is not detected if the caller's log also lacks the entry with the new address.
 
@@ -66,8 +68,8 @@ impl Listing {
             .ok_or_else(|| MalformedMessage::Missing { field: LISTED }.into())
     }
 
-    /// Refuses a call if the caller's listing `sent` shows that this node is a stale copy. `self` is the listing in this node's own log,
-    /// and `address` is where this node serves.
+    /// Refuses a call if the caller's listing `sent` shows that this node is a stale copy. `self` is the
+    /// listing in this node's own log, and `address` is where this node serves.
     pub(in crate::raft) fn check(&self, address: &str, sent: &Self) -> Result<(), Status> {
         if !self.is_stale_copy(address, sent) {
             return Ok(());
@@ -91,7 +93,8 @@ impl Listing {
     }
 }
 
-/// Whether the configured address of a node should replace the listed one. A loopback address never replaces a routable address.
+/// Whether the configured address of a node should replace the listed one. A loopback address never replaces
+/// a routable address.
 pub(in crate::raft) fn replaces(configured: &str, listed: &str) -> bool {
     let is_local = |address: &str| {
         address

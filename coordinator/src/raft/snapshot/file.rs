@@ -7,7 +7,8 @@
 //! | chunks | entries of the table, sorted by key |
 //! | chunk | trailer: the number of entries, and a checksum over the checksums of the chunks before it |
 //!
-//! A chunk has a kind, a length, a checksum and a payload. The checksum is a CRC-32C over the other three. Nothing follows the trailer.
+//! A chunk has a kind, a length, a checksum and a payload. The checksum is a CRC-32C over the other three.
+//! Nothing follows the trailer.
 
 use std::io;
 use std::sync::Arc;
@@ -127,7 +128,8 @@ impl SnapshotWriter {
     }
 }
 
-/// Reads a snapshot and verifies each chunk. Damage is `InvalidData`. Other errors come from the disk, or from an unsupported level.
+/// Reads a snapshot and verifies each chunk. Damage is `InvalidData`. Other errors come from the disk, or
+/// from an unsupported level.
 pub(in crate::raft) struct SnapshotReader {
     chunks: ChunkReader,
     cluster: ClusterId,
@@ -152,7 +154,8 @@ impl SnapshotReader {
         let header = wire::SnapshotHeader::decode(payload.as_slice()).map_err(|error| wrong(&error))?;
         let state = header.state.ok_or_else(|| damaged("the header has no state"))?;
         let state = AppliedState::from_wire(state).map_err(|error| wrong(&error))?;
-        // Not `InvalidData`, because a snapshot written by a later version is intact and must not be quarantined as damaged.
+        // Not `InvalidData`, because a snapshot written by a later version is intact and must not be
+        // quarantined as damaged.
         state.check().map_err(io::Error::other)?;
         Ok(Self {
             chunks,
@@ -228,8 +231,8 @@ impl ChunkReader {
         if preamble[..8] != MAGIC {
             return Err(damaged("not a snapshot"));
         }
-        // An unknown format version counts as damage: no checksum covers the field, so the cause may be a flipped bit. Later releases are
-        // recognised by the level in the header.
+        // An unknown format version counts as damage: no checksum covers the field, so the cause may be a
+        // flipped bit. Later releases are recognised by the level in the header.
         if preamble[8..12] != VERSION.to_le_bytes() || preamble[12..] != [0; 4] {
             return Err(damaged(
                 "the file has the format of another version of unanimo: use the version that wrote it",

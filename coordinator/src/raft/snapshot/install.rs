@@ -1,8 +1,9 @@
 //! Replaces the contents of a table by a snapshot.
 //!
-//! The first batch sets the `INSTALLING` marker; the last one removes it and updates the applied position. After a crash in between, the
-//! marker shows that the installation has to be restarted; the snapshot is durable before the first batch. A key that is in both the table
-//! and the snapshot stays present throughout the installation, so a readable decision stays readable.
+//! The first batch sets the `INSTALLING` marker; the last one removes it and updates the applied position.
+//! After a crash in between, the marker shows that the installation has to be restarted; the snapshot is
+//! durable before the first batch. A key that is in both the table and the snapshot stays present throughout
+//! the installation, so a readable decision stays readable.
 
 use std::io;
 

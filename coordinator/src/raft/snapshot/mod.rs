@@ -1,4 +1,5 @@
-//! Snapshots of the decision table: their file format, the folder that holds them, sending and installing them.
+//! Snapshots of the decision table: their file format, the folder that holds them, sending and installing
+//! them.
 
 pub(super) mod file;
 pub(super) mod install;

@@ -1,8 +1,9 @@
-//! The folder of snapshots: the newest complete one, and temporary files of snapshots being written or received.
+//! The folder of snapshots: the newest complete one, and temporary files of snapshots being written or
+//! received.
 //!
-//! A snapshot becomes visible atomically: it is written to a temporary file, synced and renamed, and the directory is synced.
-//! Older snapshots are then removed. Leftover temporary files are removed at the next start. After a disk error the store writes nothing
-//! more (R10), and the caller has to stop the replica.
+//! A snapshot becomes visible atomically: it is written to a temporary file, synced and renamed, and the
+//! directory is synced. Older snapshots are then removed. Leftover temporary files are removed at the next
+//! start. After a disk error the store writes nothing more (R10), and the caller has to stop the replica.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -87,8 +88,8 @@ impl std::fmt::Debug for SnapshotFile {
 }
 
 impl SnapshotStore {
-    /// Opens the folder and finds the newest intact snapshot. Damaged ones are renamed and kept for analysis; older ones and
-    /// temporary files are removed.
+    /// Opens the folder and finds the newest intact snapshot. Damaged ones are renamed and kept for analysis;
+    /// older ones and temporary files are removed.
     pub(in crate::raft) fn open(disk: Arc<dyn Disk>, cluster: ClusterId) -> io::Result<Self> {
         let store = Self {
             disk,
@@ -143,7 +144,8 @@ impl SnapshotStore {
         Err(io::Error::other(reason))
     }
 
-    /// Marks the store as failed after a disk error. A snapshot that is damaged or belongs to another cluster is not a disk error.
+    /// Marks the store as failed after a disk error. A snapshot that is damaged or belongs to another cluster
+    /// is not a disk error.
     fn latch<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.inspect_err(|error| {
             if error.kind() != io::ErrorKind::InvalidData {
@@ -240,7 +242,8 @@ impl SnapshotStore {
         } = snapshot;
         let (mut temporary, file) = match temporary {
             Some(temporary) => (temporary, file),
-            // The file belongs to another store, as when a cluster is recovered, and in tests with several nodes in one process.
+            // The file belongs to another store, as when a cluster is recovered, and in tests with several
+            // nodes in one process.
             None => self.copy(&*file)?,
         };
         let name = name_of(&state);
@@ -320,8 +323,8 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Syncs and verifies the snapshot. `InvalidData` means that the sender's snapshot is bad. Other errors come from this node's disk, or
-    /// from an unsupported level.
+    /// Syncs and verifies the snapshot. `InvalidData` means that the sender's snapshot is bad. Other errors
+    /// come from this node's disk, or from an unsupported level.
     pub(in crate::raft) fn finish(self) -> io::Result<SnapshotFile> {
         self.store.check_not_failed()?;
         let check = || {

@@ -1,4 +1,5 @@
-//! The snapshots that this node is sending, or has just sent. Their receivers need the log entries after them.
+//! The snapshots that this node is sending, or has just sent. Their receivers need the log entries after
+//! them.
 
 use std::time::Duration;
 
@@ -37,8 +38,8 @@ impl SnapshotTransfers {
 }
 
 impl LogPin {
-    /// Extends the pin by the duration of the transfer, because the receiver has to fetch the entries that were appended during it.
-    /// openraft retains them only until the first error of its stream.
+    /// Extends the pin by the duration of the transfer, because the receiver has to fetch the entries that
+    /// were appended during it. openraft retains them only until the first error of its stream.
     pub(in crate::raft) fn keep_for_catch_up(self) {
         tokio::spawn(async move {
             sleep(self.begun.elapsed().max(MIN_CATCH_UP)).await;

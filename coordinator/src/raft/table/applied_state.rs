@@ -1,4 +1,5 @@
-//! The applied position of a table or snapshot, with the membership and the cluster's settings at that position.
+//! The applied position of a table or snapshot, with the membership and the cluster's settings at that
+//! position.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ pub(in crate::raft) struct AppliedState {
     pub(in crate::raft) settings: Option<Settings>,
 }
 
-/// The cluster is at a level that this version does not support. Applying the log would produce a different table.
+/// The cluster is at a level that this version does not support. Applying the log would produce a different
+/// table.
 #[derive(Clone, Copy, Debug, Error)]
 #[error(
     "the cluster is at level {level}, and this version of unanimo supports levels up to {}: run the version that the \

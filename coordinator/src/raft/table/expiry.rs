@@ -1,4 +1,5 @@
-//! Entries that the leader may delete: records of closed transactions, and idempotency keys whose transaction is forgotten.
+//! Entries that the leader may delete: records of closed transactions, and idempotency keys whose transaction
+//! is forgotten.
 
 use unanimo_core::TransactionId;
 use unanimo_core::table::{KeySlot, Settings};
@@ -25,7 +26,8 @@ pub(crate) type ClosedRecords = ClosedPage<TransactionId, TransactionId>;
 /// Idempotency keys with their transactions. The cursor is a key of [`KEYS_BY_TRANSACTION`].
 pub(crate) type ClosedKeys = ClosedPage<Vec<u8>, (KeySlot, TransactionId)>;
 
-/// Finds expired idempotency keys among the first `limit` keys of closed transactions after `after`. None at the end.
+/// Finds expired idempotency keys among the first `limit` keys of closed transactions after `after`. None at
+/// the end.
 pub(in crate::raft) fn scan_expired_keys(
     table: &dyn Table,
     after: Option<Vec<u8>>,

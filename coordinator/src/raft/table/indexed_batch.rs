@@ -1,7 +1,7 @@
 //! A write batch that reads its own writes: pending changes on top of the table.
 //!
-//! Every decision reads the horizon and its members' registrations, and updates the registrations. A batch reads both once and writes each
-//! registration once.
+//! Every decision reads the horizon and its members' registrations, and updates the registrations. A batch
+//! reads both once and writes each registration once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

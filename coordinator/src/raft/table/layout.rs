@@ -13,11 +13,11 @@
 //! | `m/applied` | applied position of the log, written in one batch with the changes of the entries |
 //! | `m/installing` | exists while a snapshot replaces the contents; a node that finds this key at startup repeats the installation |
 //!
-//! A slot is normally just the idempotency key. If another client used the same key first, the later client's slot is the key, a zero byte
-//! and that later client's name.
+//! A slot is normally just the idempotency key. If another client used the same key first, the later client's
+//! slot is the key, a zero byte and that later client's name.
 //!
-//! `u` and `t` are indexes, derived from the records and the `k` keys, and not part of snapshots. With them a leader finds
-//! unfinished transactions and expired idempotency keys without a full scan.
+//! `u` and `t` are indexes, derived from the records and the `k` keys, and not part of snapshots. With them a
+//! leader finds unfinished transactions and expired idempotency keys without a full scan.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -55,7 +55,8 @@ pub(in crate::raft) const AUDIT: (&[u8], &[u8]) = (b"s", b"t");
 /// Decided transactions that lack acknowledgements.
 pub(in crate::raft) const UNENDED: (&[u8], &[u8]) = (b"u", b"v");
 
-/// Maximum size of a registration with one address, an idempotency key or a revocation; their fields are bounded.
+/// Maximum size of a registration with one address, an idempotency key or a revocation; their fields are
+/// bounded.
 pub(in crate::raft) const SMALL_BYTES: usize = 512;
 /// Maximum size that each shared address adds to a registration, with its tag and length.
 const ADDRESS_BYTES: usize = Addresses::MAX_BYTES + 4;
@@ -188,9 +189,9 @@ pub(in crate::raft) fn record(
     read(table, &record_key(transaction), decode_decision_record)
 }
 
-/// Upper estimate of the bytes that an acknowledgement rewrites: the record and its index entry. It also holds for an entry that is applied
-/// later, because a record never grows. A missing record counts with the maximum size, because it may be written before the entry is
-/// applied.
+/// Upper estimate of the bytes that an acknowledgement rewrites: the record and its index entry. It also
+/// holds for an entry that is applied later, because a record never grows. A missing record counts with the
+/// maximum size, because it may be written before the entry is applied.
 pub(in crate::raft) fn record_bytes(
     table: &dyn Table,
     transaction: TransactionId,

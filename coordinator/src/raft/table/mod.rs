@@ -1,4 +1,5 @@
-//! The decision table in a key-value table: its keys, its caches, and consistent reads while entries are applied.
+//! The decision table in a key-value table: its keys, its caches, and consistent reads while entries are
+//! applied.
 
 pub(super) mod applied_state;
 pub(super) mod decision_pages;

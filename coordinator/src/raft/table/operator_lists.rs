@@ -1,7 +1,7 @@
 //! The revoked certificates and the ids of the audit trail, in memory.
 //!
-//! Some commands read whole lists when they are applied. Scanning the table for them would wait for a write-back of the memtable, and delay
-//! every decision.
+//! Some commands read whole lists when they are applied. Scanning the table for them would wait for a
+//! write-back of the memtable, and delay every decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

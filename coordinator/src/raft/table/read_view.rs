@@ -1,7 +1,7 @@
 //! A consistent view of the table for a snapshot, while entries are applied.
 //!
-//! While a view is open, each batch first saves the before-images of its keys, and the view reads them in place of the
-//! current values. Reading and applying exclude each other only for a page at a time.
+//! While a view is open, each batch first saves the before-images of its keys, and the view reads them in
+//! place of the current values. Reading and applying exclude each other only for a page at a time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,8 +11,8 @@ use unanimo_table::{Batch, Entry, Table, TableError};
 
 const PAGE: usize = 512;
 
-/// The before-images for the open view. Their number needs no limit of its own: a snapshot is written in seconds, and the proposer limits
-/// how many keys change in that time.
+/// The before-images for the open view. Their number needs no limit of its own: a snapshot is written in
+/// seconds, and the proposer limits how many keys change in that time.
 #[derive(Default)]
 pub(in crate::raft) struct BeforeImages {
     open: Mutex<Option<Images>>,
@@ -52,7 +52,8 @@ impl BeforeImages {
         Ok(())
     }
 
-    /// Opens a view and calls `state` under one lock, so that both see the same log position. Only one view may be open at a time.
+    /// Opens a view and calls `state` under one lock, so that both see the same log position. Only one view
+    /// may be open at a time.
     pub(in crate::raft) fn open_view<'a, T>(
         &'a self,
         table: &'a dyn Table,

@@ -1,7 +1,8 @@
 //! Read-through cache of the participants' registrations.
 //!
-//! Every message to a participant needs its registration, and every decision needs the registrations of its members. Once a change has been
-//! acknowledged to its proposer, the cache never returns the earlier value. It has at most one entry for each participant.
+//! Every message to a participant needs its registration, and every decision needs the registrations of its
+//! members. Once a change has been acknowledged to its proposer, the cache never returns the earlier value.
+//! It has at most one entry for each participant.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

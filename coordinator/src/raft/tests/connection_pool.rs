@@ -12,13 +12,14 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::TcpListenerStream;
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::{Keepalive, TcpConnector};
+use unanimo_transport::{Keepalive, TcpConnector};
 
 use super::cluster::node::DEADLINE;
 use super::stub_node::{Caller, Firewall, StubNode, listen};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 
-/// openraft creates a client for every vote request. Without the pool, each request would restart a slow handshake and time out.
+/// openraft creates a client for every vote request. Without the pool, each request would restart a slow
+/// handshake and time out.
 #[tokio::test]
 async fn a_connection_is_reused_after_a_vote_request_times_out() {
     let (listener, address) = listen().await;
@@ -89,15 +90,15 @@ fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// If dead connections stayed in use, a leader would lose its followers and no election could succeed, even though a new connection would
-/// work.
+/// If dead connections stayed in use, a leader would lose its followers and no election could succeed, even
+/// though a new connection would work.
 #[tokio::test]
 async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     let (listener, address) = listen().await;
     let _server = StubNode::default().serve(TcpListenerStream::new(listener));
     let firewall = Firewall::before(address).await;
-    // Longer than the test, so that keep-alive does not replace the connection. In a cluster, keep-alive takes longer than an election
-    // timeout.
+    // Longer than the test, so that keep-alive does not replace the connection. In a cluster, keep-alive
+    // takes longer than an election timeout.
     let keepalive = Keepalive {
         interval: DEADLINE * 2,
         ..Keepalive::default()

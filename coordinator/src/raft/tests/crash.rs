@@ -54,7 +54,8 @@ fn script() -> Vec<Step> {
         TruncateAfter(Some((2, 20))),
         Append(3, 21..40),
         Purge(3, 30),
-        // This truncation also removes the journal record of the preceding purge, so its own record has to repeat the purged position.
+        // This truncation also removes the journal record of the preceding purge, so its own record has to
+        // repeat the purged position.
         TruncateAfter(Some((3, 35))),
         Vote(4),
         Append(4, 36..50),
@@ -336,7 +337,8 @@ async fn a_vote_a_truncation_and_a_purge_wait_while_the_journal_is_full() {
         drop(appending);
         let appended = contents(&mut log).await.entries.len() as u64;
         for _ in 0..100 {
-            // Fills the remaining room without blocking: `save_committed` drops its record once the queue is full.
+            // Fills the remaining room without blocking: `save_committed` drops its record once the queue is
+            // full.
             log.save_committed(Some(log_id(1, 0))).await.unwrap();
         }
         let mut waiting: std::pin::Pin<Box<dyn Future<Output = std::io::Result<()>> + Send>> = match what {

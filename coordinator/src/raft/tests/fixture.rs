@@ -68,7 +68,8 @@ pub(super) fn decide(number: u64, count: u64, position: u64) -> Command {
     })
 }
 
-/// The slot of key `number` for a client. Client 0 gets the slot of the key's first user, which carries no client name.
+/// The slot of key `number` for a client. Client 0 gets the slot of the key's first user, which carries no
+/// client name.
 pub(super) fn slot(number: u64, client: u64) -> KeySlot {
     KeySlot {
         key: IdempotencyKey::new(&format!("key {number}")).unwrap(),

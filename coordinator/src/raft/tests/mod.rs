@@ -1,4 +1,5 @@
-//! Tests of the module as a whole: openraft's suite on our storage, crashes at every disk operation, and clusters.
+//! Tests of the module as a whole: openraft's suite on our storage, crashes at every disk operation, and
+//! clusters.
 
 mod append_batcher;
 mod cluster;

@@ -6,8 +6,8 @@ use openraft::BasicNode;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use unanimo_journal::SimulatedDisk;
-use unanimo_proto::transport::{BadAddress, Connector};
 use unanimo_table::MemoryTable;
+use unanimo_transport::{BadAddress, Connector};
 
 use super::cluster::node::DEADLINE;
 use super::cluster::single_node::{single_node_parts, start_leader};

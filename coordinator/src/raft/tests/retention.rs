@@ -119,7 +119,8 @@ async fn the_table_stays_bounded_over_many_windows() {
             .is_empty(),
         "unfinished transactions"
     );
-    // sled reuses space only once its log has several segments, so the baseline is the largest size in the first half of the run.
+    // sled reuses space only once its log has several segments, so the baseline is the largest size in the
+    // first half of the run.
     let (first_half, second_half) = sizes.split_at(sizes.len() / 2);
     let (usual, later) = (
         first_half.iter().max().unwrap(),

@@ -1,4 +1,5 @@
-//! Requests that must not be sent: those under a vote that the node no longer holds, and those that skip purged entries.
+//! Requests that must not be sent: those under a vote that the node no longer holds, and those that skip
+//! purged entries.
 
 use futures::StreamExt as _;
 use openraft::network::RPCOption;

@@ -204,8 +204,8 @@ fn assert_same(table: &dyn Table, expected: &DecisionTable, seed: u64) {
     }
 }
 
-/// Entries must not be applied twice. If two entries bind one key, a replay would find the transaction of the first binding closed, and let
-/// the second binding win (R12).
+/// Entries must not be applied twice. If two entries bind one key, a replay would find the transaction of the
+/// first binding closed, and let the second binding win (R12).
 #[tokio::test]
 async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
     for seed in 0..20 {
@@ -216,7 +216,8 @@ async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
         for entry in &log {
             apply(&mut machine, [entry.clone()]).await.unwrap();
         }
-        // Applying entries must not scan the table, because a scan waits for a write-back and would delay decisions.
+        // Applying entries must not scan the table, because a scan waits for a write-back and would delay
+        // decisions.
         assert_eq!(table.scans.load(Ordering::Relaxed), scans, "seed {seed}");
         let states = table.states.lock().unwrap().clone();
         assert_eq!(states.len(), log.len(), "each entry is one batch");

@@ -15,8 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_journal::{DiskExecutor, RunningWriter, SimulatedDisk};
 use unanimo_proto::internal as wire;
-use unanimo_proto::transport::{Connector, Keepalive, TcpConnector};
 use unanimo_proto::{ErrorReason, refusal};
+use unanimo_transport::{Connector, Keepalive, TcpConnector};
 use wire::raft_server::{Raft, RaftServer};
 
 use super::cluster::node::DEADLINE;
@@ -166,7 +166,8 @@ pub(super) async fn listen() -> (TcpListener, String) {
     (listener, address)
 }
 
-/// Forwards connections to a server. After `fail_over`, the established connections stay open but carry no traffic.
+/// Forwards connections to a server. After `fail_over`, the established connections stay open but carry no
+/// traffic.
 pub(super) struct Firewall {
     pub(super) address: String,
     failover: Arc<Notify>,

@@ -30,7 +30,8 @@ async fn write_log(disk: &SimulatedDisk) {
     writer.ended().await;
 }
 
-/// A later leader may have replaced an uncommitted decision with a different one, which the participants may already have applied.
+/// A later leader may have replaced an uncommitted decision with a different one, which the participants may
+/// already have applied.
 #[tokio::test]
 async fn decisions_beyond_the_commit_position_are_not_recovered() {
     let disk = SimulatedDisk::new();

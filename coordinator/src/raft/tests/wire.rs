@@ -9,7 +9,7 @@ use openraft::{BasicNode, EntryPayload, RaftLogReader as _};
 use unanimo_core::table::Command;
 use unanimo_journal::{DiskExecutor, Options, RunningWriter, SimulatedDisk};
 use unanimo_proto::internal as wire;
-use unanimo_proto::transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::MAX_MESSAGE_BYTES;
 
 use super::fixture::{decide, entry, flush_callback, identity, log_id, membership};
 use crate::raft::adapter::convert::{

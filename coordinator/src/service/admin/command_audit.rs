@@ -16,7 +16,8 @@ use crate::driver::{CommandFailure, Driver};
 use crate::service::GrpcResult;
 use crate::service::access::{caller_name, is_node};
 
-/// Maximum time that a reply waits for its audit entry to be recorded. Without a leader the entry is recorded later.
+/// Maximum time that a reply waits for its audit entry to be recorded. Without a leader the entry is recorded
+/// later.
 const MAX_REPLY_DELAY: Duration = Duration::from_secs(1);
 
 /// [`AdminService`] with an audit trail.
@@ -53,8 +54,8 @@ impl RunningCommand {
     async fn end<A>(mut self, reply: GrpcResult<A>) -> GrpcResult<A> {
         if let Some((caller, command)) = self.command.take() {
             let failure = failure(&reply);
-            // A node's refused commands are not audited: a node that is listed at a wrong address keeps retrying until an operator corrects
-            // the address.
+            // A node's refused commands are not audited: a node that is listed at a wrong address keeps
+            // retrying until an operator corrects the address.
             if self.is_by_node && matches!(failure, Some(CommandFailure::Refused(_))) {
                 return reply;
             }
@@ -84,7 +85,8 @@ fn failure<A>(reply: &GrpcResult<A>) -> Option<CommandFailure<'_>> {
     })
 }
 
-/// Records a command whose caller has disconnected, because a membership change continues after the disconnect.
+/// Records a command whose caller has disconnected, because a membership change continues after the
+/// disconnect.
 impl Drop for RunningCommand {
     fn drop(&mut self) {
         // A runtime that shuts down drops its tasks and spawns no new ones.
@@ -124,7 +126,8 @@ impl Admin for AuditedAdmin {
         let arguments = format!("node={node} address={address}");
         let mut running = self.begin(Call::AddNode, &request, &arguments);
         let added = self.admin.add_node(request).await;
-        // A node's call that changed nothing is not audited, because the node retries until its local membership lists its new address.
+        // A node's call that changed nothing is not audited, because the node retries until its local
+        // membership lists its new address.
         if running.is_by_node && matches!(added, Ok(false)) {
             running.command = None;
         }

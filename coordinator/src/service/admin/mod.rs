@@ -1,4 +1,5 @@
-//! The admin service. Each node answers the calls that it receives. If only the leader can execute a call, other nodes refuse it.
+//! The admin service. Each node answers the calls that it receives. If only the leader can execute a call,
+//! other nodes refuse it.
 
 mod command_audit;
 mod recovery;
@@ -13,9 +14,9 @@ use tonic::{Request, Response, Status};
 use unanimo_core::access::{Call, SerialNumber};
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Address, ParticipantId, Timestamp};
-use unanimo_proto::transport::Peer;
 use unanimo_proto::v1;
 use unanimo_proto::{ErrorReason, MalformedMessage, check_cluster, refusal};
+use unanimo_transport::Peer;
 
 use super::GrpcResult;
 use super::access::{check_node, is_node, refuse_new_member};
@@ -62,8 +63,8 @@ fn bad_state(error: impl Display) -> Status {
     refusal(ErrorReason::BadState, error.to_string())
 }
 
-/// Attached to the error status of a command that may have taken effect, so that the audit trail records an unknown outcome. Callers do not
-/// receive the marker; the status message gives them the same information.
+/// Attached to the error status of a command that may have taken effect, so that the audit trail records an
+/// unknown outcome. Callers do not receive the marker; the status message gives them the same information.
 #[derive(Debug, Error)]
 #[error("the command may have taken effect")]
 struct IndefiniteMarker;

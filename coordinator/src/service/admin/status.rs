@@ -9,8 +9,8 @@ use tonic::{Response, Status};
 use unanimo_core::ParticipantId;
 use unanimo_core::table::{Addresses, Level, RegistryEntry};
 use unanimo_proto::MalformedMessage;
-use unanimo_proto::transport::{Clock, Credentials};
 use unanimo_proto::v1::{self, get_status_reply, participant_status::Health};
+use unanimo_transport::{Clock, Credentials};
 
 use super::bad_state;
 use crate::cluster::{LocalNode, PROCESS};
@@ -21,11 +21,11 @@ use crate::raft::{NodeStatus, Replica, Role};
 use crate::service::GrpcResult;
 use crate::version::{COMMIT, VERSION};
 
-/// Maximum participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4 MiB that a
-/// message may have.
+/// Maximum participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4
+/// MiB that a message may have.
 const PARTICIPANTS_PAGE: usize = 1000;
-/// Maximum bytes of addresses in one reply. Each address counts once, although for processes with a shared journal it may appear in three
-/// fields. No single participant exceeds the limit.
+/// Maximum bytes of addresses in one reply. Each address counts once, although for processes with a shared
+/// journal it may appear in three fields. No single participant exceeds the limit.
 const ADDRESSES_PAGE_BYTES: usize = 512 * 1024;
 
 /// Reports the status of this node, its cluster and the participants.

@@ -16,7 +16,8 @@ use crate::driver::{
 };
 use crate::service::GrpcResult;
 
-/// Size in bytes after which a reply takes no more transactions. A message may have 4 MiB, and each transaction adds 150 KiB at most.
+/// Size in bytes after which a reply takes no more transactions. A message may have 4 MiB, and each
+/// transaction adds 150 KiB at most.
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 impl AdminService {
@@ -121,7 +122,8 @@ impl AdminService {
         }))
     }
 
-    /// The participant with this name. None for an empty name, and an error if the participant has never registered.
+    /// The participant with this name. None for an empty name, and an error if the participant has never
+    /// registered.
     fn parse_known(&self, name: &str) -> Result<Option<ParticipantId>, Status> {
         if name.is_empty() {
             return Ok(None);

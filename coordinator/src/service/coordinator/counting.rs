@@ -1,5 +1,5 @@
-//! Counts refusals and inquiries at the node that the caller reached, not at the leader that gets the forwarded call. Continues the traces
-//! of callers.
+//! Counts refusals and inquiries at the node that the caller reached, not at the leader that gets the
+//! forwarded call. Continues the traces of callers.
 
 use futures::TryFutureExt as _;
 use tonic::Request;
@@ -16,8 +16,8 @@ pub(super) fn is_forwarded(metadata: &MetadataMap) -> bool {
     metadata.contains_key(FORWARDED)
 }
 
-/// Answers a call in the trace of its caller, and counts the refusal if there is one. Not `async`, because the future would then hold
-/// the request twice.
+/// Answers a call in the trace of its caller, and counts the refusal if there is one. Not `async`, because
+/// the future would then hold the request twice.
 pub(super) fn counted<Q, A, F>(
     call: Call,
     request: Request<Q>,

@@ -1,5 +1,5 @@
-//! Answers participants that are in doubt (R5). Each inquiry of a call is answered separately, so a malformed inquiry does not block the
-//! others.
+//! Answers participants that are in doubt (R5). Each inquiry of a call is answered separately, so a malformed
+//! inquiry does not block the others.
 
 use tonic::{Request, Response, Status};
 use unanimo_core::access::Call;
@@ -45,7 +45,8 @@ impl CoordinatorService {
         }
         if !open.is_empty() {
             let request = Request::from_parts(metadata, extensions, open.clone());
-            // Matched by position, because two inquiries in a call may have the same transaction id but refer to different requests.
+            // Matched by position, because two inquiries in a call may have the same transaction id but refer
+            // to different requests.
             for (index, answer) in indexes.iter().zip(self.ask_leader(&inquirer, request).await?) {
                 answers[*index].1 = answer;
             }
@@ -74,8 +75,8 @@ impl CoordinatorService {
         }
     }
 
-    /// The leader's answers, in the order of the inquiries. Empty if no leader answers: the branches stay undecided, and the
-    /// participant retries.
+    /// The leader's answers, in the order of the inquiries. Empty if no leader answers: the branches stay
+    /// undecided, and the participant retries.
     async fn ask_leader(
         &self,
         inquirer: &ParticipantId,
@@ -131,8 +132,8 @@ impl CoordinatorService {
     }
 }
 
-/// Parses an inquiry. Accepts as many members as any configuration allows, even if this node's limit is lower, because the inquirer is
-/// prepared, and holds its locks until it learns the decision.
+/// Parses an inquiry. Accepts as many members as any configuration allows, even if this node's limit is
+/// lower, because the inquirer is prepared, and holds its locks until it learns the decision.
 fn parse(inquiry: v1::Inquiry, inquirer: &ParticipantId) -> Result<Inquiry, Status> {
     let inquiry = Inquiry::from_wire(inquiry, inquirer)?;
     let (found, limit) = (inquiry.members.len(), unanimo_core::Limits::default().members);

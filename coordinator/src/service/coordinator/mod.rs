@@ -1,5 +1,5 @@
-//! The public service for initiators and participants: parses calls, passes them to the driver, and forwards leader-only calls to the
-//! leader.
+//! The public service for initiators and participants: parses calls, passes them to the driver, and forwards
+//! leader-only calls to the leader.
 
 mod counting;
 mod inquiries;
@@ -14,14 +14,14 @@ use unanimo_core::access;
 use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::Level;
 use unanimo_core::{Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId};
-use unanimo_proto::exchange::{Answers, Initiators, answer_initiators};
 use unanimo_proto::identity::check_pinned;
-use unanimo_proto::transport::Deadline;
 use unanimo_proto::v1::{self, coordinator_server::Coordinator};
 use unanimo_proto::{
     ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
     operation_branches, receipts_from_wire, refusal, transaction_from_wire, version_in, whole_milliseconds,
 };
+use unanimo_transport::Deadline;
+use unanimo_transport::exchange::{Answers, Initiators, answer_initiators};
 
 use super::access::{check_participants, client, holder};
 use super::origin::{origin, set_origin};
@@ -97,8 +97,8 @@ impl CoordinatorService {
         timing: Timing,
         caller: &Extensions,
     ) -> Result<(TransactionId, Decision), Status> {
-        // Parsed with the highest limits that any configuration allows, because this node's limits apply only to new requests, not to
-        // retries. The driver enforces this node's limits.
+        // Parsed with the highest limits that any configuration allows, because this node's limits apply only
+        // to new requests, not to retries. The driver enforces this node's limits.
         let request =
             unanimo_core::Request::new(operation_branches(branches)?, unanimo_core::Limits::default())
                 .map_err(|error| refusal(ErrorReason::Malformed, error.to_string()))?
@@ -121,7 +121,8 @@ impl CoordinatorService {
         }
     }
 
-    /// The outcome for a reply. That of a commit waits for the members, unless the caller wants the early answer.
+    /// The outcome for a reply. That of a commit waits for the members, unless the caller wants the early
+    /// answer.
     async fn outcome(
         &self,
         (transaction, decision): (TransactionId, Decision),
@@ -341,8 +342,8 @@ impl Coordinator for CoordinatorService {
         .await
     }
 
-    /// Serves the calls of a stream. A follower names the leader in each message that it sends, so that the client can connect to the
-    /// leader.
+    /// Serves the calls of a stream. A follower names the leader in each message that it sends, so that the
+    /// client can connect to the leader.
     async fn exchange(
         &self,
         request: Request<Streaming<v1::InitiatorCalls>>,

@@ -11,8 +11,9 @@ use unanimo_proto::v1;
 
 use super::{TIMEOUT, TestCluster, admin, eventually, free_port, run_with_parts};
 
-/// The error of a node that must refuse to start. Retries while the address or the table is in use, because a node that has just stopped
-/// may release them late: see [`listen`](super::listen) and [`open_parts`](super::open_parts).
+/// The error of a node that must refuse to start. Retries while the address or the table is in use, because a
+/// node that has just stopped may release them late: see [`listen`](super::listen) and
+/// [`open_parts`](super::open_parts).
 pub(crate) async fn refused(config: Config) -> String {
     eventually("an error of the node", async || {
         let error = refused_without_retry(config.clone()).await;

@@ -3,7 +3,8 @@
 mod joiner;
 mod participant;
 mod test_metrics;
-// Included as a file, because `unanimo-harness` depends on the coordinator, which would then be compiled twice.
+// Included as a file, because `unanimo-harness` depends on the coordinator, which would then be compiled
+// twice.
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../../../testing/harness/src/ports.rs"]
 mod ports;
@@ -22,11 +23,11 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use unanimo_coordinator::{Config, Parts, RunError, run_with};
 use unanimo_core::{Decision, Operation, ParticipantId, Timestamp, TransactionId, Vote};
-use unanimo_proto::certificate::Certificate;
-use unanimo_proto::transport::{Acceptor, Clock, Connector, SystemClock, TlsConnector, certificate_refused};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
 use unanimo_proto::{ErrorReason, reason_of};
 use unanimo_table::TableError;
+use unanimo_transport::certificate::Certificate;
+use unanimo_transport::{Acceptor, Clock, Connector, SystemClock, TlsConnector, certificate_refused};
 
 use crate::authority::Authority;
 pub(crate) use crate::until::TIMEOUT;
@@ -50,8 +51,8 @@ pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -
     }
 }
 
-/// Retry budget for a scenario that a machine stall may spoil. It is exhausted once three minutes have passed and five attempts have
-/// failed.
+/// Retry budget for a scenario that a machine stall may spoil. It is exhausted once three minutes have passed
+/// and five attempts have failed.
 pub(crate) struct Attempts {
     failed: u32,
     deadline: tokio::time::Instant,
@@ -74,8 +75,8 @@ impl Attempts {
     }
 }
 
-/// Repeats a scenario until one run takes less than `limit`, and returns that run's result. A stall of the machine thus only costs a retry,
-/// while a scenario that is always slow fails the test.
+/// Repeats a scenario until one run takes less than `limit`, and returns that run's result. A stall of the
+/// machine thus only costs a retry, while a scenario that is always slow fails the test.
 pub(crate) async fn retry_if_slow<T>(limit: Duration, mut scenario: impl AsyncFnMut() -> (Duration, T)) -> T {
     let mut attempts = Attempts::start();
     loop {
@@ -87,8 +88,9 @@ pub(crate) async fn retry_if_slow<T>(limit: Duration, mut scenario: impl AsyncFn
     }
 }
 
-/// Retries while there is no leader or the outcome is unknown, as initiators do. On a busy machine the leader may change at any
-/// time, handshakes may time out, and a node closes a connection whose client answers a ping too late.
+/// Retries while there is no leader or the outcome is unknown, as initiators do. On a busy machine the leader
+/// may change at any time, handshakes may time out, and a node closes a connection whose client answers a
+/// ping too late.
 pub(crate) async fn until_known<T>(
     mut ask: impl AsyncFnMut() -> Result<T, tonic::Status>,
 ) -> Result<T, tonic::Status> {
@@ -184,12 +186,13 @@ struct RunningNode {
     task: JoinHandle<Result<(), RunError>>,
 }
 
-/// The default election timeout. A busy machine or disk may stall a leader for seconds, so the timeout is long: the leader should change
-/// only when a test causes it.
+/// The default election timeout. A busy machine or disk may stall a leader for seconds, so the timeout is
+/// long: the leader should change only when a test causes it.
 const LONG_ELECTION_MS: (u64, u64) = (2000, 4000);
 /// An election timeout longer than any stall, for tests that need a stable leader and only one election.
 const RARE_ELECTION_MS: (u64, u64) = (15_000, 30_000);
-/// The election timeout for tests without a majority. It is short because a stopping node waits several such timeouts for a majority.
+/// The election timeout for tests without a majority. It is short because a stopping node waits several such
+/// timeouts for a majority.
 pub(crate) const SHORT_ELECTION_MS: (u64, u64) = (700, 1400);
 
 impl TestCluster {
@@ -226,8 +229,8 @@ impl TestCluster {
         for index in 0..self.nodes.len() {
             self.start_node(index);
         }
-        // Usually the first leader proposes the settings before it accepts transactions. It proposes them later if a member
-        // replies slowly.
+        // Usually the first leader proposes the settings before it accepts transactions. It proposes them
+        // later if a member replies slowly.
         eventually("settings of the cluster", async || {
             let status = self.poll_status(self.leader().await).await?;
             (status.level > 0).then_some(())
@@ -354,7 +357,8 @@ impl TestCluster {
         self.start_node_with(index, None);
     }
 
-    /// As [`start_node`](Self::start_node). If `connector` is given, the node uses it instead of the configured one.
+    /// As [`start_node`](Self::start_node). If `connector` is given, the node uses it instead of the
+    /// configured one.
     pub(crate) fn start_node_with(&mut self, index: usize, connector: Option<Arc<dyn Connector>>) {
         assert!(self.nodes[index].is_none(), "node {index} is already running");
         let (stop, stopped) = oneshot::channel();
@@ -435,8 +439,8 @@ impl TestCluster {
 
     /// Submits to the leader in the background and waits until `participant` has received `message`.
     ///
-    /// Returns the node that runs the transaction, and the pending reply. A request that fails earlier is submitted again: on a
-    /// busy machine the leader may change at any time.
+    /// Returns the node that runs the transaction, and the pending reply. A request that fails earlier is
+    /// submitted again: on a busy machine the leader may change at any time.
     pub(crate) async fn submit_until_received(
         &self,
         request: v1::SubmitRequest,
@@ -480,8 +484,8 @@ impl TestCluster {
     }
 }
 
-/// Listens on the address of a server that has stopped. Retries while the address is in use, because a child process that another test
-/// starts holds this process's sockets until its `exec`.
+/// Listens on the address of a server that has stopped. Retries while the address is in use, because a child
+/// process that another test starts holds this process's sockets until its `exec`.
 ///
 /// Nodes start in spawned tasks, so this function cannot use [`eventually`], whose future is not `Send`.
 pub(crate) async fn listen(address: &str) -> TcpListener {
@@ -514,8 +518,8 @@ async fn run_with_parts(
     run_with(config, parts, incoming, shutdown).await
 }
 
-/// Opens the node's parts, with retries while connections from its previous run keep the table locked. A real process would release the
-/// lock when it exits.
+/// Opens the node's parts, with retries while connections from its previous run keep the table locked. A real
+/// process would release the lock when it exits.
 async fn open_parts(config: &Config) -> Result<Parts, RunError> {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {

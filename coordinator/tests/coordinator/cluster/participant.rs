@@ -8,16 +8,16 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::{ParticipantId, TransactionId, Vote};
-use unanimo_proto::exchange::{
-    Answers, MAX_PENDING, Participants, Responder, answer_later, answer_participant,
-};
-use unanimo_proto::transport::{Acceptor, Credentials, Peer};
 use unanimo_proto::v1::participant_server::{Participant, ParticipantServer};
 use unanimo_proto::v1::{self, prepare_reply};
 use unanimo_proto::{
     ErrorReason, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
     is_settled_by_operator, refusal,
 };
+use unanimo_transport::exchange::{
+    Answers, MAX_PENDING, Participants, Responder, answer_later, answer_participant,
+};
+use unanimo_transport::{Acceptor, Credentials, Peer};
 
 use super::{TIMEOUT, TestCluster, eventually, free_port, listen, registration};
 
@@ -309,7 +309,8 @@ impl Participant for TestParticipant {
         self.serials.lock().unwrap().extend(serial.map(str::to_owned));
         let message = request.into_inner();
         let again = message.operation.is_none();
-        // Reads the script before recording the message, because a test may change the script as soon as it sees the message.
+        // Reads the script before recording the message, because a test may change the script as soon as it
+        // sees the message.
         let refuses = self.behaviour.borrow().refuses;
         self.record(ReceivedMessage::Prepare {
             transaction: message.transaction.clone(),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use metrics_util::MetricKind;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-/// Records the metrics of one test. The test and all its tasks run on one thread, so the metrics of other tests are not counted.
+/// Records the metrics of one test. The test and all its tasks run on one thread, so the metrics of other
+/// tests are not counted.
 pub(crate) struct TestMetrics {
     snapshotter: Snapshotter,
     /// Uninstalls the recorder at the end of the test.

@@ -1,6 +1,7 @@
 //! Real disk faults: a file system that fills up, and system calls that return errors.
 //!
-//! Both faults need root, and failing system calls also need `strace`. The tests fail if either is missing: a skip proves nothing.
+//! Both faults need root, and failing system calls also need `strace`. The tests fail if either is missing: a
+//! skip proves nothing.
 
 #![allow(dead_code, reason = "each test file uses only some of these helpers")]
 

@@ -233,10 +233,12 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         None,
     );
     let other_request = Some((Vote::no(OTHER_REQUEST), None));
-    // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit (`None`: no decision).
+    // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit
+    // (`None`: no decision).
     let cases = [
         ([&in_doubt, &old, &committed], "", Some(true)),
-        // `a` is read-only, and has forgotten its vote. `c` has committed, but another of its processes may still inquire.
+        // `a` is read-only, and has forgotten its vote. `c` has committed, but another of its processes may
+        // still inquire.
         ([&no, &in_doubt, &committed], "b", Some(true)),
         ([&no, &in_doubt, &committed], "bc", Some(true)),
         ([&no, &read_only, &committed], "c", Some(true)),
@@ -321,7 +323,8 @@ fn a_cluster_that_replaces_a_lost_one_closes_nothing_for_a_retention_window() {
     assert_eq!(replacing.limit(after(110), known), after(110));
 }
 
-/// An operator may restore a data folder long before starting its node, and the old cluster may keep running in between.
+/// An operator may restore a data folder long before starting its node, and the old cluster may keep running
+/// in between.
 #[test]
 fn a_restored_cluster_may_have_lost_any_id_older_than_its_first_start() {
     let window = Duration::from_secs(100);

@@ -2,34 +2,38 @@
 //!
 //! # Why a committed audit has seen a consistent cut
 //!
-//! This is strict two-phase locking with one lock for each bank. Transfers hold it in one shared mode, from prepare until they are applied
-//! or aborted there; audits hold it in another shared mode, from their read until their decision. The two modes exclude each other. A
-//! committed audit held the locks of *both* banks from the later of its two reads until its decision, because a bank votes Yes only after
-//! taking the lock, and the decision follows both votes.
+//! This is strict two-phase locking with one lock for each bank. Transfers hold it in one shared mode, from
+//! prepare until they are applied or aborted there; audits hold it in another shared mode, from their read
+//! until their decision. The two modes exclude each other. A committed audit held the locks of *both* banks
+//! from the later of its two reads until its decision, because a bank votes Yes only after taking the lock,
+//! and the decision follows both votes.
 //!
-//! Suppose bank A applied a transfer before the audit read at A. The transfer had committed, so bank B had prepared it before that read,
-//! and thus before the audit's decision. B prepares no transfer between the audit's lock and its decision, so B prepared the transfer
-//! before the audit took B's lock. The audit therefore waited until B had applied the transfer, too. An audit never sees half a transfer.
+//! Suppose bank A applied a transfer before the audit read at A. The transfer had committed, so bank B had
+//! prepared it before that read, and thus before the audit's decision. B prepares no transfer between the
+//! audit's lock and its decision, so B prepared the transfer before the audit took B's lock. The audit
+//! therefore waited until B had applied the transfer, too. An audit never sees half a transfer.
 //!
 //! # Deadlocks
 //!
-//! A transfer may be prepared at one bank and arrive at the other after the audit has locked that bank. The transfer and the audit then
-//! wait for each other, so both have a timeout, after which the bank votes No. To make this rare, an audit names a time in the near future,
-//! its cut. Both banks admit transfers that started before the cut, make later ones wait, and take the lock after the cut. Clock skew makes
-//! deadlocks more frequent and affects nothing else.
+//! A transfer may be prepared at one bank and arrive at the other after the audit has locked that bank. The
+//! transfer and the audit then wait for each other, so both have a timeout, after which the bank votes No. To
+//! make this rare, an audit names a time in the near future, its cut. Both banks admit transfers that started
+//! before the cut, make later ones wait, and take the lock after the cut. Clock skew makes deadlocks more
+//! frequent and affects nothing else.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use unanimo_core::{BUSY, Timestamp, TransactionId};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 /// Delay between the cut and the lock, for transfers in transit that started before the cut.
 const GRACE_PERIOD: Duration = Duration::from_millis(25);
 /// How far in the future an audit's cut may be: all later transfers wait for the audit.
 const MAX_CUT_AHEAD: Duration = Duration::from_secs(1);
-/// Maximum number of concurrent audits. One is usual. Each audit blocks transfers, so many audits indicate a mistake or an attack.
+/// Maximum number of concurrent audits. One is usual. Each audit blocks transfers, so many audits indicate a
+/// mistake or an attack.
 const MAX_AUDITS: usize = 8;
 
 /// The active audits at one bank.

@@ -16,29 +16,30 @@ use super::books::{Books, MAX_PAGE, Totals};
 use super::holds::{Holds, Refusal};
 use crate::{AccountId, BankError, BankName, Cents, Operation};
 
-/// Deadlock timeout: a waiting audit votes No if no transfer finishes for this long. This is several times a transfer's duration, so a
-/// transfer prepared here is then probably waiting for the audit at the other bank.
+/// Deadlock timeout: a waiting audit votes No if no transfer finishes for this long. This is several times a
+/// transfer's duration, so a transfer prepared here is then probably waiting for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum wait of an audit. Half of the default voting timeout, so that its No arrives in time.
 const AUDIT_MAX_WAIT: Duration = Duration::from_secs(5);
-/// How long a transfer waits for an audit's decision: half of the default voting timeout, so that the transfer's No arrives in time. The
-/// decision usually takes milliseconds, unless a bank or the leader has failed.
+/// How long a transfer waits for an audit's decision: half of the default voting timeout, so that the
+/// transfer's No arrives in time. The decision usually takes milliseconds, unless a bank or the leader has
+/// failed.
 pub(crate) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One bank. Clones share their state.
 ///
-/// A commit writes the balances and the ledger entry in one batch: a duplicate commit finds the entry and changes nothing, and a
-/// crash leaves both or neither.
+/// A commit writes the balances and the ledger entry in one batch: a duplicate commit finds the entry and
+/// changes nothing, and a crash leaves both or neither.
 ///
-/// Holds of prepared transactions and locks of prepared audits are in memory only; at recovery they are restored from the
-/// participant's journal.
+/// Holds of prepared transactions and locks of prepared audits are in memory only; at recovery they are
+/// restored from the participant's journal.
 #[derive(Clone)]
 pub struct Bank {
     name: BankName,
     books: Books,
     pub(crate) checkpointer: Checkpointer,
-    // Held while balances are read and changed, so that concurrent commits do not lose updates, and audits read a consistent
-    // state.
+    // Held while balances are read and changed, so that concurrent commits do not lose updates, and audits
+    // read a consistent state.
     promises: Arc<Mutex<Promises>>,
     // Notified when a hold is released, for waiting audits.
     hold_released: Arc<Notify>,
@@ -80,7 +81,8 @@ impl Bank {
         self.name
     }
 
-    /// Opens accounts, all or none, and returns when they are on disk. Reopening an account with its current balance has no effect.
+    /// Opens accounts, all or none, and returns when they are on disk. Reopening an account with its current
+    /// balance has no effect.
     pub async fn load(&self, accounts: &[(AccountId, Cents)]) -> Result<(), BankError> {
         let refused = |what: String| Err(BankError::Refused { what });
         if accounts.len() > MAX_PAGE {
@@ -156,8 +158,9 @@ impl Bank {
         self.books.audits(after, limit)
     }
 
-    /// Prepares an operation once no audit blocks it. Before it refuses the operation, it waits once for pending changes of the operation's
-    /// accounts to reach the disk, because a pending credit may cover the amount.
+    /// Prepares an operation once no audit blocks it. Before it refuses the operation, it waits once for
+    /// pending changes of the operation's accounts to reach the disk, because a pending credit may cover the
+    /// amount.
     pub(crate) async fn prepare_move(
         &self,
         transaction: TransactionId,
@@ -224,8 +227,8 @@ impl Bank {
         }
     }
 
-    /// Reads the sum of all accounts once no transfer is prepared, and blocks new ones until the decision: see
-    /// [`audit_locks`](crate::banks::audit_locks).
+    /// Reads the sum of all accounts once no transfer is prepared, and blocks new ones until the decision:
+    /// see [`audit_locks`](crate::banks::audit_locks).
     pub(crate) async fn prepare_audit(
         &self,
         audit: TransactionId,
@@ -257,7 +260,8 @@ impl Bank {
         }
     }
 
-    /// Takes the lock and reads the sum of all accounts. While a transfer is prepared, returns `None` and does not take the lock.
+    /// Takes the lock and reads the sum of all accounts. While a transfer is prepared, returns `None` and
+    /// does not take the lock.
     fn lock_and_read(&self, audit: TransactionId) -> Result<Option<u128>, BankError> {
         let mut promises = self.promises();
         self.check_new(audit)?;
@@ -294,7 +298,8 @@ impl Bank {
         Ok(newly_applied)
     }
 
-    /// The transactions whose locks a waiting transaction needs: prepared transfers for an audit, and audits for a transfer.
+    /// The transactions whose locks a waiting transaction needs: prepared transfers for an audit, and audits
+    /// for a transfer.
     pub(crate) fn holders_for(&self, waiting: TransactionId) -> Vec<TransactionId> {
         let promises = self.promises();
         match promises.audits.is_waiting(waiting) {
@@ -308,7 +313,8 @@ impl Bank {
         self.promises().holds.settle(operation);
     }
 
-    /// Records an audit's sum and releases its lock. The audit is committed, so all its members have read their sums.
+    /// Records an audit's sum and releases its lock. The audit is committed, so all its members have read
+    /// their sums.
     pub(crate) fn apply_audit(&self, audit: TransactionId, total: u64) -> Result<(), BankError> {
         self.books.write_audit(audit, total)?;
         self.release(audit);
@@ -328,7 +334,8 @@ impl Bank {
         Ok(())
     }
 
-    /// Fails if the transaction has already committed at this bank, because a Prepare for it then violates the protocol.
+    /// Fails if the transaction has already committed at this bank, because a Prepare for it then violates
+    /// the protocol.
     fn check_new(&self, transaction: TransactionId) -> Result<(), BankError> {
         if self.books.has_applied(transaction)? || self.books.has_audit(transaction)? {
             let what = format!("transaction {transaction} receives a Prepare after its commit");

@@ -16,7 +16,8 @@ pub enum BankError {
         /// Describes the malformed entry.
         what: String,
     },
-    /// An operation was already applied or cannot be applied: the accounts do not match the participant's journal.
+    /// An operation was already applied or cannot be applied: the accounts do not match the participant's
+    /// journal.
     #[error(
         "the accounts and the participant's journal do not match: {what}; restore both from the same copy"
     )]

@@ -1,4 +1,5 @@
-//! Evidence in a bank's files after its process has exited: its prepared branches, and when it received their decisions.
+//! Evidence in a bank's files after its process has exited: its prepared branches, and when it received their
+//! decisions.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -82,8 +83,9 @@ impl BankFiles {
         })
     }
 
-    /// The branches that this bank promised before any No vote of its own, and before any bank received their decision. Later promises are
-    /// left out, because one process of a bank may promise a branch after another process of that bank has refused it.
+    /// The branches that this bank promised before any No vote of its own, and before any bank received their
+    /// decision. Later promises are left out, because one process of a bank may promise a branch after
+    /// another process of that bank has refused it.
     pub(crate) fn before_decisions<'a>(
         &self,
         banks: impl Iterator<Item = &'a Self> + Clone,
@@ -104,7 +106,8 @@ impl BankFiles {
             .collect()
     }
 
-    /// Adds the evidence of another process of the bank. Keeps the earliest time of each promise and decision.
+    /// Adds the evidence of another process of the bank. Keeps the earliest time of each promise and
+    /// decision.
     pub(crate) fn add(&mut self, other: Self) {
         let add = |all: &mut BTreeMap<TransactionId, Timestamp>, more: BTreeMap<_, Timestamp>| {
             for (transaction, at) in more {
@@ -137,7 +140,8 @@ fn read_promises(journal: &Path) -> Result<BTreeMap<TransactionId, Timestamp>, B
         }
         Ok(())
     };
-    // Opening replays the journal, which is then closed. The name must match the participant's, because it is part of the file names.
+    // Opening replays the journal, which is then closed. The name must match the participant's, because it is
+    // part of the file names.
     let opened = Journal::open(
         Arc::new(disk),
         Options {

@@ -10,8 +10,8 @@ use unanimo_participant::{
     StartOptions, StopReason,
 };
 use unanimo_postgres::ConnectError;
-use unanimo_proto::transport::{Keepalive, MAX_MESSAGE_BYTES};
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
+use unanimo_transport::{Keepalive, MAX_MESSAGE_BYTES};
 
 use super::bank_files::{DECISIONS, PARTICIPANT, PROMISES, REFUSALS, RELEASES};
 use super::sql::mariadb_bank::MariaDbBank;
@@ -34,11 +34,13 @@ pub struct BankConfig {
     pub certificates: Option<PathBuf>,
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
-    /// The connection string of the PostgreSQL server that stores the accounts. Without a database, the accounts are in the data folder.
+    /// The connection string of the PostgreSQL server that stores the accounts. Without a database, the
+    /// accounts are in the data folder.
     pub postgres: Option<String>,
     /// The connection string of the MariaDB server that stores the accounts.
     pub mariadb: Option<String>,
-    /// Whether the participant's journal is in that database, too, so that several processes can serve the bank.
+    /// Whether the participant's journal is in that database, too, so that several processes can serve the
+    /// bank.
     pub shares_journal: bool,
 }
 
@@ -147,7 +149,8 @@ pub async fn run_on(
     }
 }
 
-/// Runs the participant with this resource manager. `bank` answers queries about the accounts; it is `None` if they are in a database.
+/// Runs the participant with this resource manager. `bank` answers queries about the accounts; it is `None`
+/// if they are in a database.
 async fn run_with(
     listener: TcpListener,
     config: &BankConfig,

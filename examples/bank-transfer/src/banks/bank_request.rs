@@ -12,8 +12,8 @@ use crate::{AccountId, Cents, Operation, wire};
 pub enum BankRequest {
     /// Moves money.
     Move(Operation),
-    /// Checks that a balance suffices. The branch is read-only: it holds nothing after its vote, so the balance may change before the
-    /// decision.
+    /// Checks that a balance suffices. The branch is read-only: it holds nothing after its vote, so the
+    /// balance may change before the decision.
     Check {
         /// The account to check.
         account: AccountId,

@@ -7,7 +7,8 @@ use unanimo_table::{Batch, Table};
 
 use crate::{AccountId, BankError, Cents, Operation};
 
-/// The maximum number of entries in a page, and of accounts that one call may open. It keeps a message below a megabyte.
+/// The maximum number of entries in a page, and of accounts that one call may open. It keeps a message below
+/// a megabyte.
 pub const MAX_PAGE: usize = 10_000;
 
 /// Sums over all accounts.
@@ -23,8 +24,8 @@ pub struct Totals {
 
 /// A bank's persistent state. Clones share their state.
 ///
-/// The table holds `a/<account>` with its balance, `t/<transaction>` with the applied operation (the ledger), and
-/// `u/<transaction>` with the sum that an audit has read.
+/// The table holds `a/<account>` with its balance, `t/<transaction>` with the applied operation (the ledger),
+/// and `u/<transaction>` with the sum that an audit has read.
 #[derive(Clone)]
 pub(crate) struct Books {
     table: Arc<dyn Table>,
@@ -44,7 +45,8 @@ impl Books {
         Ok(self.table.apply(batch)?)
     }
 
-    /// Writes the new balances and the ledger entry in one batch. The operation must be prepared and not yet applied.
+    /// Writes the new balances and the ledger entry in one batch. The operation must be prepared and not yet
+    /// applied.
     pub(crate) fn apply(&self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
         let mut batch = Batch::new();
         let mut change = |account, change: &dyn Fn(Cents) -> Option<Cents>| {

@@ -1,4 +1,5 @@
-//! Records when a resource manager received a decision, to measure the time in doubt independently of the participant.
+//! Records when a resource manager received a decision, to measure the time in doubt independently of the
+//! participant.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,11 +13,12 @@ use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
 };
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::promise_log::{PromiseLog, ReceivedOperations, append};
 
-/// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and transaction.
+/// Decorator that records each received decision as one line in a file: wall clock in milliseconds, and
+/// transaction.
 ///
 /// Decisions repeated after a restart are recorded again; the first line counts.
 pub struct DecisionLog<R> {
@@ -29,7 +31,8 @@ pub struct DecisionLog<R> {
 /// The additional files of a participant without a data folder.
 struct SharedJournalLogs {
     promises: Arc<EventLog>,
-    /// Aborts of unpromised work. They do not count as decisions, because another process may have promised the same branch.
+    /// Aborts of unpromised work. They do not count as decisions, because another process may have promised
+    /// the same branch.
     releases: EventLog,
     refusals: Arc<EventLog>,
     operations: Arc<ReceivedOperations>,

@@ -9,9 +9,9 @@ use crate::{AccountId, Cents, Operation};
 
 /// The holds of one bank. In memory only; at recovery they are restored from the participant's journal.
 ///
-/// Part of a balance can be *held* for a prepared transaction, or *applied* but not yet on disk. In the second case a crash restores the
-/// old balance and the hold. So a debit must not rely on credits that are prepared or not yet durable, and a credit must not rely on such
-/// debits to stay within the maximum balance.
+/// Part of a balance can be *held* for a prepared transaction, or *applied* but not yet on disk. In the
+/// second case a crash restores the old balance and the hold. So a debit must not rely on credits that are
+/// prepared or not yet durable, and a credit must not rely on such debits to stay within the maximum balance.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     accounts: BTreeMap<AccountId, AccountHolds>,
@@ -24,8 +24,8 @@ struct AccountHolds {
     applied: Flow,
 }
 
-/// The sums of an account's debits and credits, in cents. They cannot overflow: each adds up at most a few thousand amounts of at most
-/// [`Cents::MAX`].
+/// The sums of an account's debits and credits, in cents. They cannot overflow: each adds up at most a few
+/// thousand amounts of at most [`Cents::MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Flow {
     out: u128,
@@ -62,7 +62,8 @@ pub enum Refusal {
 }
 
 impl Holds {
-    /// Checks an operation against the balances and takes its holds. `balance` returns None for an account that is not open.
+    /// Checks an operation against the balances and takes its holds. `balance` returns None for an account
+    /// that is not open.
     pub(crate) fn promise<E>(
         &mut self,
         transaction: TransactionId,
@@ -140,7 +141,8 @@ impl Holds {
         self.promises.is_empty()
     }
 
-    /// Takes the holds of an operation without checking balances. Recovery calls this directly, because the operation is already prepared.
+    /// Takes the holds of an operation without checking balances. Recovery calls this directly, because the
+    /// operation is already prepared.
     pub(crate) fn hold(&mut self, transaction: TransactionId, operation: Operation) {
         self.release(transaction);
         self.promises.insert(transaction, operation);
@@ -206,7 +208,8 @@ impl AccountHolds {
             .unwrap_or(Cents::ZERO)
     }
 
-    /// Whether the balance stays within its maximum after this credit, whatever the outcome of other transactions.
+    /// Whether the balance stays within its maximum after this credit, whatever the outcome of other
+    /// transactions.
     fn has_room(&self, balance: Cents, amount: Cents) -> bool {
         let worst_case = u128::from(balance.get()) + self.promised.r#in + self.applied.out;
         worst_case + u128::from(amount.get()) <= u128::from(Cents::MAX.get())

@@ -1,4 +1,5 @@
-//! The participants: three implementations of a bank (embedded storage, PostgreSQL and MariaDB), and the bank's gRPC service.
+//! The participants: three implementations of a bank (embedded storage, PostgreSQL and MariaDB), and the
+//! bank's gRPC service.
 
 pub(crate) mod audit_locks;
 pub(crate) mod bank;

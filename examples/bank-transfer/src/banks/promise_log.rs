@@ -8,10 +8,10 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, Timestamp, TransactionId};
 use unanimo_harness::EventLog;
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
-/// Decorator that records each promise in the format of the [decision log](crate::DecisionLog), with the time just before the journal
-/// recorded the promise.
+/// Decorator that records each promise in the format of the [decision log](crate::DecisionLog), with the time
+/// just before the journal recorded the promise.
 pub(crate) struct PromiseLog {
     inner: Arc<dyn SharedJournal>,
     promises: Arc<EventLog>,
@@ -45,7 +45,8 @@ impl PromiseLog {
     }
 }
 
-/// Appends a line to a log of votes or decisions. Without its decision's line, a branch counts as in doubt until the end of the run.
+/// Appends a line to a log of votes or decisions. Without its decision's line, a branch counts as in doubt
+/// until the end of the run.
 pub(super) fn append(log: &EventLog, at: Timestamp, transaction: TransactionId) {
     if let Err(error) = log.append(&format!("{} {transaction}", at.unix_ms())) {
         tracing::error!(%transaction, %error, "cannot record the time of a vote or decision");

@@ -40,7 +40,8 @@ impl ResourceManager for Bank {
                 }
             });
         }
-        // The initiator waits for this call, but not for the checkpoint: after a crash the participant's journal has the redo.
+        // The initiator waits for this call, but not for the checkpoint: after a crash the participant's
+        // journal has the redo.
         Ok(Durable::AfterSync)
     }
 

@@ -1,7 +1,7 @@
 //! The audit at the end of a run.
 //!
-//! Compares independent sources: the outcomes that the initiator received, the coordinators' decisions, and the banks' promises,
-//! ledgers and balances. Does no IO, so that tests can plant any violation.
+//! Compares independent sources: the outcomes that the initiator received, the coordinators' decisions, and
+//! the banks' promises, ledgers and balances. Does no IO, so that tests can plant any violation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,9 +17,10 @@ use crate::operation::operations;
 use crate::workload::load::{SubmitOutcome, SubmittedTransfer};
 use crate::{AccountId, BankName, Operation, Transfer};
 
-/// A branch that is prepared within this time of the transaction's start counts as timely: the voting timeout is at least 10 seconds, so
-/// its vote arrives in time unless a disk stalls. If a branch is prepared later, a `DeadlinePassed` abort is not a violation, because a
-/// bank whose database was down may prepare just before the deadline.
+/// A branch that is prepared within this time of the transaction's start counts as timely: the voting timeout
+/// is at least 10 seconds, so its vote arrives in time unless a disk stalls. If a branch is prepared later, a
+/// `DeadlinePassed` abort is not a violation, because a bank whose database was down may prepare just before
+/// the deadline.
 const TIMELY_PREPARE: Duration = Duration::from_secs(5);
 
 /// The result of the audit.
@@ -84,8 +85,8 @@ pub fn audit(evidence: &Evidence) -> Audit {
     }
 }
 
-/// Checks one transfer: the coordinators' decision has to match the reported outcome, and the ledgers have to match the
-/// decision.
+/// Checks one transfer: the coordinators' decision has to match the reported outcome, and the ledgers have to
+/// match the decision.
 fn audit_transfer(evidence: &Evidence, submitted: &SubmittedTransfer, violations: &mut Vec<Violation>) {
     let SubmittedTransfer {
         transfer,
@@ -167,7 +168,8 @@ fn audit_committed(
     }
 }
 
-/// Checks that no transaction was aborted after every member had prepared in time. Returns the number of violations.
+/// Checks that no transaction was aborted after every member had prepared in time. Returns the number of
+/// violations.
 fn audit_promises(evidence: &Evidence, violations: &mut Vec<Violation>) -> u64 {
     let transfers = evidence.submitted.iter().map(|submitted| {
         let SubmittedTransfer {
@@ -228,8 +230,8 @@ fn audit_unrequested(evidence: &Evidence, violations: &mut Vec<Violation>) {
     }
 }
 
-/// Checks every balance against the opening balance and the ledger. No other check shows whether an entry was applied exactly
-/// once.
+/// Checks every balance against the opening balance and the ledger. No other check shows whether an entry was
+/// applied exactly once.
 fn audit_accounts(evidence: &Evidence, violations: &mut Vec<Violation>) {
     let mut expected: BTreeMap<AccountId, i128> = evidence
         .opening

@@ -25,8 +25,8 @@ pub struct Evidence {
     pub audits: Vec<SubmittedAudit>,
     /// The sum that each bank recorded for each committed audit.
     pub sums: BTreeMap<BankName, BTreeMap<TransactionId, u64>>,
-    /// The transactions that each bank promised before it voted No and before any bank received their decision, with the time just before
-    /// the promise was recorded.
+    /// The transactions that each bank promised before it voted No and before any bank received their
+    /// decision, with the time just before the promise was recorded.
     pub promised: BTreeMap<BankName, BTreeMap<TransactionId, Timestamp>>,
     /// Transactions with more than one entry in a bank's ledger.
     pub repeated: BTreeMap<BankName, BTreeSet<TransactionId>>,

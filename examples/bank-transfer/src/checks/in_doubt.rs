@@ -27,9 +27,9 @@ pub(crate) struct InDoubtTimes {
 impl InDoubtTimes {
     /// Computes the times from the banks' files.
     ///
-    /// The interval starts before the prepare record is durable and ends after the participant has received the decision, so it
-    /// slightly overestimates the time in doubt. All clocks are this machine's. A branch without a recorded decision counts
-    /// until `end`.
+    /// The interval starts before the prepare record is durable and ends after the participant has received
+    /// the decision, so it slightly overestimates the time in doubt. All clocks are this machine's. A branch
+    /// without a recorded decision counts until `end`.
     pub(crate) fn new<'a>(
         banks: impl IntoIterator<Item = &'a BankFiles>,
         leader_deaths: &[(Timestamp, Timestamp)],
@@ -87,8 +87,8 @@ mod tests {
 
     #[test]
     fn branches_in_doubt_at_a_leaders_death_are_selected() {
-        // The leader kill lasts from 200 to 210. The branches are: decided before it, in doubt throughout, prepared during it, and prepared
-        // after it.
+        // The leader kill lasts from 200 to 210. The branches are: decided before it, in doubt throughout,
+        // prepared during it, and prepared after it.
         let spans = [(100, 190), (150, 900), (205, 230), (211, 1211)];
         let mut bank = BankFiles::default();
         for (number, (promised, decided_at)) in (1..).zip(spans) {

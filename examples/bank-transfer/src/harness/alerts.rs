@@ -1,4 +1,5 @@
-//! A private Prometheus server that evaluates the alert rules during a run without faults, in which no alert may fire.
+//! A private Prometheus server that evaluates the alert rules during a run without faults, in which no alert
+//! may fire.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,7 +24,8 @@ pub(crate) struct AlertMonitor {
 }
 
 impl AlertMonitor {
-    /// Starts the server in this folder. It scrapes `targets` (each `host:port`) and evaluates the rules in the file `rules`.
+    /// Starts the server in this folder. It scrapes `targets` (each `host:port`) and evaluates the rules in
+    /// the file `rules`.
     pub(crate) fn start(rules: &Path, folder: &Path, targets: &[String]) -> Result<Self, String> {
         let read = fs::read_to_string(rules);
         let text = read.map_err(|error| format!("cannot read {} (--alerts): {error}", rules.display()))?;
@@ -54,7 +56,8 @@ impl AlertMonitor {
         Ok(())
     }
 
-    /// Why the cluster has not settled yet: a process is not scraped, or an alert is still active. `None` once it has settled.
+    /// Why the cluster has not settled yet: a process is not scraped, or an alert is still active. `None`
+    /// once it has settled.
     fn unsettled(&self) -> Result<Option<String>, String> {
         let targets = query_api(&self.prometheus, "targets")?;
         let targets = targets["activeTargets"].as_array().into_iter().flatten();
@@ -70,7 +73,8 @@ impl AlertMonitor {
     }
 }
 
-/// The alerts in one of these states, each as its name followed by the node, participant, consumer or instance that it concerns.
+/// The alerts in one of these states, each as its name followed by the node, participant, consumer or
+/// instance that it concerns.
 pub fn alerts_in(prometheus: &PrometheusServer, states: &[&str]) -> Result<BTreeSet<String>, String> {
     let found = query_api(prometheus, "alerts")?;
     let alerts = found["alerts"].as_array().into_iter().flatten();

@@ -30,7 +30,8 @@ pub enum Role {
     Coordinator(u64),
     /// The process of the named bank.
     Bank(BankName),
-    /// An additional process of a bank that keeps its journal in its database. These processes are numbered from 2.
+    /// An additional process of a bank that keeps its journal in its database. These processes are numbered
+    /// from 2.
     AdditionalBankProcess(BankName, u16),
 }
 
@@ -183,12 +184,14 @@ impl Programs {
         let mut others = [&self.other_coordinator, &self.other_bank].into_iter().flatten();
         others.all(|program| {
             let help = Command::new(program).args(["bank", "--help"]).output();
-            // A program that cannot run counts as lacking TLS here; the error is reported later, when the cluster starts it.
+            // A program that cannot run counts as lacking TLS here; the error is reported later, when the
+            // cluster starts it.
             help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--certificates"))
         })
     }
 
-    /// The executable for this start of a process. Alternates between the versions, so that neighbouring processes run different ones.
+    /// The executable for this start of a process. Alternates between the versions, so that neighbouring
+    /// processes run different ones.
     fn at_start(&self, role: Role, start: usize) -> PathBuf {
         let other = match role {
             Role::Coordinator(_) => &self.other_coordinator,
@@ -208,9 +211,9 @@ impl Cluster {
         Self::start_with(programs, folder, (None, Tls::Off), Databases::new(), None, false)
     }
 
-    /// Starts all processes. A bank in `databases` keeps its accounts there. If `processes` is set, each such bank runs that many
-    /// processes, which share a journal in the database; otherwise it runs one, with the journal in its data folder. With `has_metrics`,
-    /// all processes serve metrics.
+    /// Starts all processes. A bank in `databases` keeps its accounts there. If `processes` is set, each such
+    /// bank runs that many processes, which share a journal in the database; otherwise it runs one, with the
+    /// journal in its data folder. With `has_metrics`, all processes serve metrics.
     pub fn start_with(
         programs: &Programs,
         folder: &Path,
@@ -346,7 +349,8 @@ impl Cluster {
 
     fn settings(&self, node: u64) -> Table {
         let mut settings = self.tls_settings(node);
-        // The voting timeout is long because a killed bank votes only after its restart, which takes seconds on a busy machine.
+        // The voting timeout is long because a killed bank votes only after its restart, which takes seconds
+        // on a busy machine.
         let limits = Table::from_iter([("voting_timeout_ms".to_owned(), 30_000.into())]);
         settings.insert("limits".to_owned(), limits.into());
         if let Some(address) = self.metrics_of(Role::Coordinator(node)) {

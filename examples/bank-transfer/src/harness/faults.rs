@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use unanimo_core::Timestamp;
 use unanimo_harness::ProcessError;
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::cluster::{Cluster, Role};
 use super::observer::{Observer, POLL_INTERVAL};
@@ -44,8 +44,8 @@ pub struct InjectedFaults {
 }
 
 impl InjectedFaults {
-    /// Saves a bank process's count of protocol violations, because a kill resets the count. Violations between this call and the kill go
-    /// uncounted.
+    /// Saves a bank process's count of protocol violations, because a kill resets the count. Violations
+    /// between this call and the kill go uncounted.
     pub(crate) async fn save_violation_count(&mut self, observer: &Observer, role: Role) {
         let (Role::Bank(bank) | Role::AdditionalBankProcess(bank, _)) = role else {
             return;
@@ -114,7 +114,8 @@ pub struct Faults<'a> {
 }
 
 impl<'a> Faults<'a> {
-    /// Prepares to inject the faults of `schedule` during a load of this extent. The schedule's times count from this call.
+    /// Prepares to inject the faults of `schedule` during a load of this extent. The schedule's times count
+    /// from this call.
     pub fn new(
         cluster: &'a mut Cluster,
         observer: Observer,
@@ -136,7 +137,8 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Kills and restarts processes until the load has ended and all of them are running again. Fails if a process exits unexpectedly.
+    /// Kills and restarts processes until the load has ended and all of them are running again. Fails if a
+    /// process exits unexpectedly.
     pub async fn inject(mut self) -> Result<InjectedFaults, FaultError> {
         let mut reached = self.progress.subscribe();
         loop {
@@ -154,7 +156,8 @@ impl<'a> Faults<'a> {
                 break;
             }
             let next_restart = self.down.iter().map(|(due, _)| *due).min();
-            // Periodic kills stop with the load. Waking for an overdue one after that would make the loop spin.
+            // Periodic kills stop with the load. Waking for an overdue one after that would make the loop
+            // spin.
             let next_kill = self.schedule.next_repeat().filter(|_| !now.over);
             let next_kill = next_kill.map(|due| self.started + due);
             let wake = [next_restart, next_kill]
@@ -253,8 +256,8 @@ impl<'a> Faults<'a> {
         self.down.push((Instant::now() + downtime, outage));
     }
 
-    /// Restarts victims after their downtime. A database server restarts in a task of its own, because its recovery may last
-    /// beyond the next kill.
+    /// Restarts victims after their downtime. A database server restarts in a task of its own, because its
+    /// recovery may last beyond the next kill.
     fn restart_due(&mut self) -> Result<(), FaultError> {
         let now = Instant::now();
         let due: Vec<(Instant, Outage)> = self.down.extract_if(.., |(due, _)| *due <= now).collect();

@@ -8,8 +8,8 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use unanimo_proto::is_tls_required;
-use unanimo_proto::transport::{BadAddress, Connector, MAX_MESSAGE_BYTES, certificate_refused};
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient, get_status_reply};
+use unanimo_transport::{BadAddress, Connector, MAX_MESSAGE_BYTES, certificate_refused};
 
 use super::cluster::{Addresses, Role};
 use crate::BankName;
@@ -79,7 +79,8 @@ impl Observer {
         let leading = statuses.filter_map(async |status| {
             status.filter(|status| status.role() == get_status_reply::Role::Leader && status.ready)
         });
-        // Returns at the first reply from a ready leader, because waiting for a killed node would cost a timeout.
+        // Returns at the first reply from a ready leader, because waiting for a killed node would cost a
+        // timeout.
         std::pin::pin!(leading).next().await
     }
 
@@ -108,12 +109,14 @@ impl Observer {
         BankName::ALL.iter().all(registered)
     }
 
-    /// Whether every coordinator's log has all entries that the leader has applied. Only then is it safe to kill a coordinator.
+    /// Whether every coordinator's log has all entries that the leader has applied. Only then is it safe to
+    /// kill a coordinator.
     pub async fn all_coordinators_caught_up(&self) -> bool {
         let Some(leader) = self.leader().await else {
             return false;
         };
-        // The nodes are queried after the leader, so their logs may be ahead of the index that the leader reported.
+        // The nodes are queried after the leader, so their logs may be ahead of the index that the leader
+        // reported.
         for &node in self.coordinators.keys() {
             let caught_up = self.status(node).await.is_some_and(|status| {
                 status.leader == leader.node && status.last_log_index >= leader.applied_index
@@ -125,7 +128,8 @@ impl Observer {
         true
     }
 
-    /// Whether every bank process answers. Only then is it safe to kill one. A restarted process answers once it has recovered.
+    /// Whether every bank process answers. Only then is it safe to kill one. A restarted process answers once
+    /// it has recovered.
     pub async fn all_banks_answer(&self) -> bool {
         for &role in self.banks.keys() {
             if self.statistics(role).await.is_none() {
@@ -135,7 +139,8 @@ impl Observer {
         true
     }
 
-    /// Ok if all processes answer and no transaction is in flight or in doubt. The error names the first unmet condition.
+    /// Ok if all processes answer and no transaction is in flight or in doubt. The error names the first
+    /// unmet condition.
     pub async fn check_quiescent(&self) -> Result<(), String> {
         for &node in self.coordinators.keys() {
             if self.status(node).await.is_none() {

@@ -52,8 +52,8 @@ pub enum Extent {
 }
 
 impl Extent {
-    /// Progress in percent. A count of transfers is rounded up, so that even in a short load every fault is due
-    /// before the last transfer ends.
+    /// Progress in percent. A count of transfers is rounded up, so that even in a short load every fault is
+    /// due before the last transfer ends.
     pub(crate) fn percent(self, finished: usize, elapsed: Duration) -> u128 {
         match self {
             Self::Transfers(all) => ((finished as u128 + 1) * 100 - 1) / (all.max(1) as u128),
@@ -77,7 +77,8 @@ struct PeriodicFault {
     /// The victims in rotation, with the next one at the front.
     victims: VecDeque<Victim>,
     every: Duration,
-    /// Scheduled time of the next fault, from the start of the load. Slots stay `every` apart even if a fault is postponed.
+    /// Scheduled time of the next fault, from the start of the load. Slots stay `every` apart even if a fault
+    /// is postponed.
     slot: Duration,
     /// Delay of the next fault, if it is postponed.
     delay: Duration,
@@ -96,8 +97,8 @@ impl Schedule {
         Self::default()
     }
 
-    /// Kills the leader at 25%, the bank of the hot account at 60%, and the database server of the first bank in `on_database`, if any,
-    /// at 80%.
+    /// Kills the leader at 25%, the bank of the hot account at 60%, and the database server of the first bank
+    /// in `on_database`, if any, at 80%.
     pub fn usual(on_database: &[BankName]) -> Self {
         let database = on_database.first().map(|&bank| (80, Victim::Database(bank)));
         let victims = [(25, Victim::Leader), (60, Victim::Bank(BankName::South))];
@@ -110,8 +111,9 @@ impl Schedule {
         }
     }
 
-    /// Schedules periodic kills for each interval that is given: of the leader, of the banks in turn, and of the database servers of
-    /// `on_database` in turn. Without `database_every`, the database servers join the banks' rotation.
+    /// Schedules periodic kills for each interval that is given: of the leader, of the banks in turn, and of
+    /// the database servers of `on_database` in turn. Without `database_every`, the database servers join the
+    /// banks' rotation.
     pub fn repeated(
         leader_every: Option<Duration>,
         bank_every: Option<Duration>,
@@ -184,7 +186,8 @@ impl Schedule {
         due.filter_map(|repeat| repeat.victims.front().copied()).collect()
     }
 
-    /// Takes a periodic fault that is due. The following fault keeps its regular slot, even if this one was postponed.
+    /// Takes a periodic fault that is due. The following fault keeps its regular slot, even if this one was
+    /// postponed.
     pub(crate) fn take_repeat(&mut self, victim: Victim, now: Duration) -> Fault {
         for repeat in self.of(victim) {
             while repeat.slot <= now {
@@ -196,8 +199,8 @@ impl Schedule {
         Fault::of(victim)
     }
 
-    /// Postpones a fault because too few other processes are running. If the delay would exceed `DELAY_MAX`, the fault moves to a later
-    /// slot.
+    /// Postpones a fault because too few other processes are running. If the delay would exceed `DELAY_MAX`,
+    /// the fault moves to a later slot.
     pub(crate) fn postpone(&mut self, victim: Victim, until: Duration) {
         for repeat in self.of(victim) {
             while repeat.slot + DELAY_MAX < until {

@@ -1,4 +1,5 @@
-//! Changes the TLS setup of all connections while transfers run: the steps of docs/operations/deploy.md and docs/security.md.
+//! Changes the TLS setup of all connections while transfers run: the steps of docs/operations/deploy.md and
+//! docs/operations/security.md.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,7 +10,7 @@ use clap::ValueEnum;
 use thiserror::Error;
 use unanimo_client::{Client, ClientError, Credentials, CredentialsError};
 use unanimo_harness::{Certificates, CertificatesError, ProcessError};
-use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
+use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::certificates::{self, APPLICATION};
 use super::cluster::{Cluster, NODES, Role, Tls};
@@ -189,7 +190,8 @@ impl ChangeUnderLoad<'_> {
         let target = progress.now().finished + TRANSFERS;
         let finished = async || {
             let reached = progress.now();
-            // A transfer with an unknown outcome ends the load early. That is not an error here, because the report shows it.
+            // A transfer with an unknown outcome ends the load early. That is not an error here, because the
+            // report shows it.
             match reached.finished >= target || reached.over {
                 true => Ok(()),
                 false => Err(format!(

@@ -11,7 +11,7 @@ use unanimo_harness::{
     Certificates, NodeConfig, PortBlock, ProcessError, Processes, Program, StartOptions,
     participant_arguments,
 };
-use unanimo_proto::transport::{PlainText, TlsConnector};
+use unanimo_transport::{PlainText, TlsConnector};
 
 use super::release::Release;
 use crate::checks::evidence::read_folders;
@@ -129,7 +129,8 @@ impl Deployment {
                 .map(str::to_owned)
                 .to_vec(),
         };
-        // Unlike a bank, `unanimo serve` does not exit when its parent dies, so `setpriv` sets SIGKILL as its parent-death signal.
+        // Unlike a bank, `unanimo serve` does not exit when its parent dies, so `setpriv` sets SIGKILL as its
+        // parent-death signal.
         let options = StartOptions {
             wrapper: ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).to_vec(),
             environment: Vec::new(),
@@ -187,7 +188,8 @@ impl Deployment {
         self.addresses.remove(role);
     }
 
-    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet. Fails if a process exits meanwhile.
+    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet. Fails if
+    /// a process exits meanwhile.
     pub(super) async fn until<T>(
         &mut self,
         mut poll: impl AsyncFnMut() -> Result<T, String>,

@@ -30,8 +30,8 @@ impl Drill<'_> {
         newest.unwrap_or_else(|| unreachable!("the cluster has a node"))
     }
 
-    /// Runs a command that calls a node, until the command exits with `code` and prints every text in `says`. Retries are needed because
-    /// the leader may change at any time under load.
+    /// Runs a command that calls a node, until the command exits with `code` and prints every text in `says`.
+    /// Retries are needed because the leader may change at any time under load.
     pub(super) async fn run_remote(
         &mut self,
         arguments: &[&str],
@@ -55,7 +55,8 @@ impl Drill<'_> {
         checked.map_err(Problem::Runbook)
     }
 
-    /// Waits until `unanimo status` reports no problem, and then until more transfers have finished. Returns the status.
+    /// Waits until `unanimo status` reports no problem, and then until more transfers have finished. Returns
+    /// the status.
     pub(super) async fn settle(&mut self) -> Result<Value, Problem> {
         let operator = &self.operator;
         let nodes = self.deployment.addresses();

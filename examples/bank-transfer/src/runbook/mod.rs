@@ -1,9 +1,10 @@
 //! Follows the operators' manual, `docs/operations`, on real processes while transfers run.
 //!
-//! On a cluster of an earlier version, the drill adds a node, replaces a follower that has lost its disk, and removes the leader. The
-//! cluster is upgraded, downgraded and upgraded again. Then all disks are lost, and the cluster is restored from a backup. Finally two of
-//! three nodes are lost under load. Each step is a command of the manual, whose output is checked. In the end every transfer has a definite
-//! outcome, and the audit covers all of them.
+//! On a cluster of an earlier version, the drill adds a node, replaces a follower that has lost its disk, and
+//! removes the leader. The cluster is upgraded, downgraded and upgraded again. Then all disks are lost, and
+//! the cluster is restored from a backup. Finally two of three nodes are lost under load. Each step is a
+//! command of the manual, whose output is checked. In the end every transfer has a definite outcome, and the
+//! audit covers all of them.
 
 mod deployment;
 mod drill;
@@ -19,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use unanimo_client::{Decision, TransactionId};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use crate::BankName;
 use crate::checks::audit::audit;
@@ -45,9 +46,11 @@ const SEED: u64 = 1;
 /// Options of the runbook drill.
 #[derive(Clone, Debug)]
 pub struct RunbookOptions {
-    /// The folder with the `unanimo` and `bank-transfer` executables of the version that the cluster starts with.
+    /// The folder with the `unanimo` and `bank-transfer` executables of the version that the cluster starts
+    /// with.
     pub from: PathBuf,
-    /// The folder with the executables of the version to upgrade to. The operator runs this version's `unanimo`.
+    /// The folder with the executables of the version to upgrade to. The operator runs this version's
+    /// `unanimo`.
     pub to: PathBuf,
     /// The folder for the data of all processes. It exists and is empty.
     pub folder: PathBuf,
@@ -170,8 +173,9 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
     }))
 }
 
-/// Adds to `recorded` the outcomes that initiators received from a lost cluster. The successor cluster may lack a decision if no member was
-/// in doubt, and may record a different reason for an abort, but must not record the opposite decision.
+/// Adds to `recorded` the outcomes that initiators received from a lost cluster. The successor cluster may
+/// lack a decision if no member was in doubt, and may record a different reason for an abort, but must not
+/// record the opposite decision.
 fn add_lost_outcomes(recorded: &mut BTreeMap<TransactionId, Decision>, submitted: &[SubmittedTransfer]) {
     for transfer in submitted {
         let Some(reported) = transfer.received.decision() else {

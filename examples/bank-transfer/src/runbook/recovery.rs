@@ -3,7 +3,7 @@
 use std::fs;
 
 use tokio::time::Instant;
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::deployment::read_log;
 use super::drill::Drill;
@@ -40,8 +40,8 @@ impl Drill<'_> {
             .map(drop)
     }
 
-    /// Deletes the data of all nodes, and restores the cluster from a backup. The load is stopped before the backup, so the restored
-    /// cluster must have every decision. Returns the stopped load's transfers.
+    /// Deletes the data of all nodes, and restores the cluster from a backup. The load is stopped before the
+    /// backup, so the restored cluster must have every decision. Returns the stopped load's transfers.
     pub(super) async fn restore(&mut self, release: &Release, progress: &Progress) -> Result<Load, Problem> {
         let load = self.traffic.stop().await;
         self.until_quiescent().await?;
@@ -69,8 +69,8 @@ impl Drill<'_> {
         Ok(load)
     }
 
-    /// Kills and wipes the leader and one follower under load, then recovers the cluster from the remaining node, which may lack the latest
-    /// decisions.
+    /// Kills and wipes the leader and one follower under load, then recovers the cluster from the remaining
+    /// node, which may lack the latest decisions.
     pub(super) async fn recover(&mut self, release: &Release) -> Result<(), Problem> {
         let (leader, followers) = self.leader_and_followers().await?;
         let [lost, last] = followers[..] else {
@@ -107,8 +107,8 @@ impl Drill<'_> {
         Ok(lost_at)
     }
 
-    /// Configures the first node of the successor cluster, at an address that the banks know. Returns the node's id, and the addresses for
-    /// the other nodes.
+    /// Configures the first node of the successor cluster, at an address that the banks know. Returns the
+    /// node's id, and the addresses for the other nodes.
     async fn configure_successor(&mut self) -> Result<(u64, Vec<String>), Problem> {
         let mut addresses = self.deployment.addresses();
         for node in self.deployment.nodes() {

@@ -7,8 +7,8 @@ use crate::harness::cluster::Role;
 use crate::run::Problem;
 
 impl Drill<'_> {
-    /// Upgrades all processes, downgrades them, upgrades them again, and finishes the upgrade. If both releases are the same folder, all
-    /// processes are restarted once.
+    /// Upgrades all processes, downgrades them, upgrades them again, and finishes the upgrade. If both
+    /// releases are the same folder, all processes are restarted once.
     pub(super) async fn upgrade(&mut self, earlier: &Release, this: &Release) -> Result<(), Problem> {
         for node in self.deployment.nodes() {
             let file = self.deployment.config(node);
@@ -29,7 +29,8 @@ impl Drill<'_> {
         self.settle().await.map(drop)
     }
 
-    /// Runs a rolling restart with the executables of `release`. The banks get the addresses of the current nodes.
+    /// Runs a rolling restart with the executables of `release`. The banks get the addresses of the current
+    /// nodes.
     async fn run_version(&mut self, release: &Release) -> Result<(), Problem> {
         let version = release.version().await.map_err(Problem::Runbook)?;
         self.print_event(&format!("rolling restart with {version}"));

@@ -1,4 +1,5 @@
-//! Restarts of the application during a run: open transactions finish first, and later ones use another client.
+//! Restarts of the application during a run: open transactions finish first, and later ones use another
+//! client.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 use unanimo_core::{Operation as BranchOperation, ParticipantId, TransactionId};
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use super::application::Application;
 use super::load::{SubmitOutcome, submit};
@@ -12,8 +12,8 @@ use super::progress::Progress;
 use crate::BankName;
 use crate::banks::bank_request::BankRequest;
 
-/// How far in the future an audit sets its cut, the time from which new transfers wait for the audit. The offset is about the time that the
-/// request takes to reach the banks.
+/// How far in the future an audit sets its cut, the time from which new transfers wait for the audit. The
+/// offset is about the time that the request takes to reach the banks.
 const CUT_AHEAD: Duration = Duration::from_millis(15);
 
 /// An audit that was submitted.
@@ -25,7 +25,8 @@ pub struct SubmittedAudit {
     pub received: SubmitOutcome,
 }
 
-/// Audits periodically until the load ends. A refused audit is not retried, because the next one follows soon.
+/// Audits periodically until the load ends. A refused audit is not retried, because the next one follows
+/// soon.
 pub(crate) async fn audit_periodically(
     application: Application,
     every: Duration,

@@ -26,7 +26,8 @@ impl Quantiles {
     }
 }
 
-/// A histogram for microseconds up to ten minutes, or milliseconds up to a week, with three significant digits.
+/// A histogram for microseconds up to ten minutes, or milliseconds up to a week, with three significant
+/// digits.
 pub(crate) fn new_histogram() -> Histogram<u64> {
     match Histogram::new_with_bounds(1, 600_000_000, 3) {
         Ok(histogram) => histogram,

@@ -19,8 +19,9 @@ const BEYOND_ANY_BALANCE: u64 = 500_000_000;
 
 /// Generates transfers; deterministic for a seed.
 ///
-/// The distribution is skewed: a few accounts are busy, one hot account is in 8% of the transfers, and 25% stay within a bank.
-/// About 3% have to be refused, for an unknown account or an excessive amount. More are refused once busy accounts run out of money.
+/// The distribution is skewed: a few accounts are busy, one hot account is in 8% of the transfers, and 25%
+/// stay within a bank. About 3% have to be refused, for an unknown account or an excessive amount. More are
+/// refused once busy accounts run out of money.
 pub fn generate(transfers: usize, seed: u64) -> Vec<Transfer> {
     Generator::new(seed).take(transfers).collect()
 }

@@ -1,7 +1,7 @@
 //! Reads transfers from a CSV file, as people and spreadsheets write them.
 //!
-//! The whole file is validated before any process starts. A file with a bad row is refused, with the first bad rows listed, so that
-//! no file runs partially.
+//! The whole file is validated before any process starts. A file with a bad row is refused, with the first
+//! bad rows listed, so that no file runs partially.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -160,8 +160,8 @@ fn parse(row: u64, values: [&[u8]; HEADER.len()]) -> Result<Transfer, RowProblem
             value: shortened(value.as_bytes()),
             problem,
         })?,
-        // The amount may have a no-break space between thousands. That is the same byte in all single-byte Windows code pages, so decoding
-        // as Windows-1252 covers them all.
+        // The amount may have a no-break space between thousands. That is the same byte in all single-byte
+        // Windows code pages, so decoding as Windows-1252 covers them all.
         Err(not_utf8) => {
             let (value, _) = WINDOWS_1252.decode_without_bom_handling(values[2]);
             value.trim().parse().map_err(|_| not_utf8)?

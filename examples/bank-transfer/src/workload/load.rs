@@ -94,8 +94,8 @@ impl Load {
     }
 }
 
-/// Submits transfers until all have an outcome. Starts no more after the first unknown outcome, usually a timeout, because the cluster is
-/// then unavailable and each further transfer would time out, too.
+/// Submits transfers until all have an outcome. Starts no more after the first unknown outcome, usually a
+/// timeout, because the cluster is then unavailable and each further transfer would time out, too.
 pub async fn submit_all(
     application: Application,
     work: Work,

@@ -256,7 +256,8 @@ async fn the_lock_is_restored_after_a_restart_and_held_until_the_decision() {
     );
     world.checkpoint();
     committing.await.unwrap();
-    // Restores the audit again although it is already applied, as after a crash between the commit and its journal record.
+    // Restores the audit again although it is already applied, as after a crash between the commit and its
+    // journal record.
     let mut world = world.crash(1);
     world
         .bank
@@ -287,8 +288,8 @@ async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
     assert_eq!(world.balances()[0], 70, "the balance must match the audit's sum");
 }
 
-/// Tests the consistency argument in `src/banks/audit_locks.rs`: the audit reads at one bank after half of a transfer is applied, and waits
-/// at the other bank for the second half.
+/// Tests the consistency argument in `src/banks/audit_locks.rs`: the audit reads at one bank after half of a
+/// transfer is applied, and waits at the other bank for the second half.
 #[tokio::test(start_paused = true)]
 async fn an_audit_of_two_banks_never_sees_half_a_transfer() {
     let (mut here, mut there) = (World::new([100, 0, 0]), World::new([100, 0, 0]));

@@ -306,7 +306,8 @@ fn an_unclosed_quote_is_reported_at_the_row_that_opens_it() {
         error.ends_with("has 1 bad row; nothing was started\n  row 2: has a quote that is never closed"),
         "{error}"
     );
-    // The next quote, in an ignored column, closes the open one. The transfers between the two quotes must not be lost.
+    // The next quote, in an ignored column, closes the open one. The transfers between the two quotes must
+    // not be lost.
     let noted = "from,to,amount,key,note\nnorth-000001,south-000002,1,k1,\"6\nnorth-000003,south-000002,1,k2,\n\
                  north-000005,south-000002,1,k3,6\"\n";
     assert!(refused(noted).ends_with("row 2: has a quote that is never closed"));

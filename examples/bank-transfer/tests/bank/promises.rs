@@ -127,8 +127,8 @@ fn apply_event(world: World, journal: &mut Journal, number: usize, event: Event)
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
-    /// For any sequence of prepares, decisions, redeliveries and crashes: every prepared operation can be applied, and the
-    /// final balances count each committed transaction once.
+    /// For any sequence of prepares, decisions, redeliveries and crashes: every prepared operation can be
+    /// applied, and the final balances count each committed transaction once.
     #[test]
     fn every_prepared_operation_is_applied_exactly_once(events in prop::collection::vec(event(), 1..80), last in any::<usize>()) {
         let opening = [50, 0, Cents::MAX.get() - 50];

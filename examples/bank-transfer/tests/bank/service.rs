@@ -37,7 +37,8 @@ async fn bank(folder: &std::path::Path) -> (tokio::task::JoinHandle<()>, Channel
             .unwrap_err();
         panic!("the bank stopped: {error}");
     });
-    // The listener is already bound, so connecting succeeds before the bank has recovered; the first call waits for the recovery.
+    // The listener is already bound, so connecting succeeds before the bank has recovered; the first call
+    // waits for the recovery.
     let channel = Channel::from_shared(format!("http://{address}")).unwrap();
     (
         serving,

@@ -1,5 +1,5 @@
-//! Fail stop (R10) at a participant: when its disk fails, a bank stops voting and exits. After a restart, its prepared and committed
-//! transactions are intact.
+//! Fail stop (R10) at a participant: when its disk fails, a bank stops voting and exits. After a restart, its
+//! prepared and committed transactions are intact.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +56,8 @@ async fn a_bank_exits_and_recovers(call: &str) {
     for expected in ["the participant stopped: its", "failed", "Input/output error"] {
         assert!(log.contains(expected), "{expected}: {log}");
     }
-    // A failed write or sync must not be retried: the kernel may have dropped the dirty pages, and would then report success.
+    // A failed write or sync must not be retried: the kernel may have dropped the dirty pages, and would then
+    // report success.
     let mut failed = failing.failed_files();
     failed.retain(|file| file.contains("/journal/"));
     let calls = failed.len();

@@ -1,5 +1,5 @@
-//! Data of earlier format versions opens without loss. `tests/formats/N.tar.gz` holds the folders of a coordinator and two banks in
-//! format N, all killed under load.
+//! Data of earlier format versions opens without loss. `tests/formats/N.tar.gz` holds the folders of a
+//! coordinator and two banks in format N, all killed under load.
 
 use std::path::Path;
 use std::process::Command;
@@ -46,7 +46,8 @@ async fn quiescent_totals(address: &str) -> (u64, u64) {
 
 /// Runs a node on this folder.
 fn start_coordinator(address: &str, data: &Path) {
-    // This is the only node of its cluster. The archived Raft log has the node's old address, which the node updates.
+    // This is the only node of its cluster. The archived Raft log has the node's old address, which the node
+    // updates.
     let text = format!(
         "cluster = \"{CLUSTER}\"\nnode = 1\nlisten = \"{address}\"\ndata = \"{}\"\n[limits]\nvoting_timeout_ms = 60000\n\
          [raft]\nlog_segment_mib = 8\n[[peers]]\nnode = 1\naddress = \"{address}\"\n",
@@ -116,7 +117,8 @@ async fn assert_opens_without_loss(format: u32) {
             .await
             .unwrap()
     };
-    // A retry of the committed transfer is deduplicated, both before and after the upgrade of the cluster's format level.
+    // A retry of the committed transfer is deduplicated, both before and after the upgrade of the cluster's
+    // format level.
     for _ in 0..2 {
         let (transaction, decision) = pay(&key).await;
         assert_eq!(

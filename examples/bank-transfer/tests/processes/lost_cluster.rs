@@ -1,4 +1,5 @@
-//! Coordinators that start with empty folders form a new cluster under the old name, which must not repeat committed transactions.
+//! Coordinators that start with empty folders form a new cluster under the old name, which must not repeat
+//! committed transactions.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -138,7 +139,8 @@ async fn pay(client: &Client, invoice: &str) -> Result<(TransactionId, Decision)
     }
 }
 
-/// Waits until the bank has made this many payments: the initiator gets its outcome before the participant gets the decision.
+/// Waits until the bank has made this many payments: the initiator gets its outcome before the participant
+/// gets the decision.
 async fn until_paid(bank: &Bank, times: u64) {
     let deadline = Instant::now() + TIMEOUT;
     while payments(bank) < times {
@@ -206,7 +208,8 @@ async fn a_paid_invoice_is_not_paid_again_after_the_cluster_has_lost_its_data() 
     pay(&client, INVOICE).await.unwrap();
     until_paid(&bank, 2).await;
     service.stop().await;
-    // After a restart the participant still serves the new cluster. The test pays a new invoice, because a repeated one needs no vote.
+    // After a restart the participant still serves the new cluster. The test pays a new invoice, because a
+    // repeated one needs no vote.
     let service = Service::start(&address, &service_data, bank.clone()).await;
     let (_, decision) = pay(&client, "invoice 4712").await.unwrap();
     assert_eq!(decision, Decision::Commit);

@@ -1,4 +1,5 @@
-//! The alert rules and the dashboard in `deploy/monitoring`, on a Prometheus server that scrapes three coordinators and two banks.
+//! The alert rules and the dashboard in `deploy/monitoring`, on a Prometheus server that scrapes three
+//! coordinators and two banks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,22 +26,24 @@ const RUNBOOK: &str = include_str!("../../../../docs/operations/runbook.md");
 
 /// Timeout of each wait: longer than a rule's threshold plus a stall of the machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the rules are accelerated.
+/// Timeout for alerts to clear after the faults. Each stall of the machine may cause an alert, because the
+/// rules are accelerated.
 const CLEAR_TIMEOUT: Duration = Duration::from_secs(300);
-/// Two rule evaluation intervals. An alert that first fires after this time is not caused by the start of the processes.
+/// Two rule evaluation intervals. An alert that first fires after this time is not caused by the start of the
+/// processes.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// If a few transfers and a query take longer than this, the machine has stalled, which may cause alerts.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
-/// The period for which a healthy cluster must fire no alert. Rules about these processes fire after at most five minutes, which
-/// [`accelerated`] reduces to five seconds.
+/// The period for which a healthy cluster must fire no alert. Rules about these processes fire after at most
+/// five minutes, which [`accelerated`] reduces to five seconds.
 const SILENCE: Duration = Duration::from_secs(8);
 
 const NODES: [&str; 3] = ["node-1", "node-2", "node-3"];
 /// The number of processes. In the port block, their server ports come first and their metrics ports next.
 const PROCESSES: u16 = 5;
 
-/// The shipped rules, sped up: each `for:` and each range gets the next smaller unit, such as seconds for minutes. Thresholds are
-/// unchanged.
+/// The shipped rules, sped up: each `for:` and each range gets the next smaller unit, such as seconds for
+/// minutes. Thresholds are unchanged.
 fn accelerated(rules: &str) -> String {
     let accelerate = |word: &str| {
         let (number, rest) = word.split_at(word.find(|c: char| !c.is_ascii_digit())?);
@@ -144,8 +147,8 @@ async fn until_fired(prometheus: &PrometheusServer, alerts: &[&str]) {
     assert!(!reply_text.contains("error expanding template"), "{reply_text}");
 }
 
-/// Runs transfers until no alert has fired for a while. An alert that fires after the cluster has settled fails the test, unless the
-/// machine has stalled, which is enough to trigger the accelerated rules.
+/// Runs transfers until no alert has fired for a while. An alert that fires after the cluster has settled
+/// fails the test, unless the machine has stalled, which is enough to trigger the accelerated rules.
 async fn stay_silent_under_load(prometheus: &PrometheusServer, client: &Client) {
     let deadline = Instant::now() + TIMEOUT;
     let (mut silent_since, mut slowest) = (Instant::now(), Duration::ZERO);

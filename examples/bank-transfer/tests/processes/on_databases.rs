@@ -9,10 +9,12 @@ use unanimo_harness::Flavor;
 
 use crate::program::{run, stderr, stdout};
 
-/// Maximum attempts of a run. A process starved of CPU time may lose its lease or a connection, which also aborts transfers.
+/// Maximum attempts of a run. A process starved of CPU time may lose its lease or a connection, which also
+/// aborts transfers.
 const ATTEMPTS: u32 = 5;
 
-/// Runs the program with arguments that include `--json`, and expects a clean audit. Returns the report and the standard error.
+/// Runs the program with arguments that include `--json`, and expects a clean audit. Returns the report and
+/// the standard error.
 fn run_audited(arguments: &[&str]) -> (Value, String) {
     let output = run(arguments);
     let (text, errors) = (stdout(&output), stderr(&output));

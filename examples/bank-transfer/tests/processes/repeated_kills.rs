@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::program::{run, stderr, stdout};
 
-/// Maximum attempts of a run. If the machine stalls until the load ends, no process is killed and the run has to be repeated.
+/// Maximum attempts of a run. If the machine stalls until the load ends, no process is killed and the run has
+/// to be repeated.
 const ATTEMPTS: u32 = 5;
 
 #[test]
@@ -83,7 +84,8 @@ fn no_vote_times_out_while_banks_are_killed() -> bool {
     let report: Value = serde_json::from_str(&stdout(&output)).unwrap_or_default();
     if !report["aborted_by_reason"]["a vote came too late"].is_null() {
         eprintln!("some votes came too late: {report}");
-        // A stalled disk may delay a bank's restart beyond the voting timeout. The test then allows aborts, but no other violation.
+        // A stalled disk may delay a bank's restart beyond the voting timeout. The test then allows aborts,
+        // but no other violation.
         assert_eq!(
             (&report["violations"], &report["audits_wrong"]),
             (&report["aborted_fully_prepared"], &Value::from(0)),

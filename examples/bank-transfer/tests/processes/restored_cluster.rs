@@ -1,5 +1,5 @@
-//! All coordinators are lost under load, and restored from a backup that has none of their decisions. The outcome of every retried transfer
-//! then depends on the banks' shared journals.
+//! All coordinators are lost under load, and restored from a backup that has none of their decisions. The
+//! outcome of every retried transfer then depends on the banks' shared journals.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,9 +15,9 @@ use tempfile::TempDir;
 use unanimo_client::{Client, Decision, TransactionId};
 use unanimo_coordinator::RecoveryCommand;
 use unanimo_harness::{NodeConfig, Processes, Program, coordinator_arguments};
-use unanimo_proto::transport::{Connector as _, TcpConnector};
 use unanimo_proto::v1::BackupRequest;
 use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::program::program;
 use crate::shared_journals::{TIMEOUT, assert_audit_passes, connect, start};
@@ -120,7 +120,8 @@ async fn restore(lost: &Cluster, file: PathBuf, folder: &Path) -> Processes<Role
     processes
 }
 
-/// Transfers that take more than half of a balance, so that a repeated debit fails. Some debit the same account, and abort.
+/// Transfers that take more than half of a balance, so that a repeated debit fails. Some debit the same
+/// account, and abort.
 fn unrepeatable_transfers(client: &Client) -> Transfers {
     let transfer = |(index, generated): (usize, Transfer)| {
         // A transfer within one bank has no other member whose vote could override a wrong No.

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::program::{run, stderr, stdout};
 
-/// Runs transfers during the change, and checks that each has a definite outcome and that some finish between any two steps.
+/// Runs transfers during the change, and checks that each has a definite outcome and that some finish between
+/// any two steps.
 fn change(change: &str, steps: &[&str]) {
     let output = run(&["--tls-change", change, "--in-flight", "16", "--json"]);
     let (text, errors) = (stdout(&output), stderr(&output));

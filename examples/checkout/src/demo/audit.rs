@@ -16,8 +16,8 @@ pub struct Findings {
     pub violations: Vec<String>,
 }
 
-/// Expects one order, one reservation, one charge and one mail for each customer whose order was placed, nothing for the others, and the
-/// same answer to both of a customer's clicks on "Order".
+/// Expects one order, one reservation, one charge and one mail for each customer whose order was placed,
+/// nothing for the others, and the same answer to both of a customer's clicks on "Order".
 pub fn audit(answers: &Answers, books: &Books) -> Findings {
     let mut findings = Findings::default();
     for (customer, [one, other]) in answers {

@@ -63,7 +63,8 @@ impl fmt::Display for Effects {
     }
 }
 
-/// Waits until all messages and transactions are finished, which may be after the customers got their answers, then reads the databases.
+/// Waits until all messages and transactions are finished, which may be after the customers got their
+/// answers, then reads the databases.
 pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError> {
     let orders = PostgresConnector::new(&deployment.postgres("orders"), None).await?;
     let payments = PostgresConnector::new(&deployment.postgres("payments"), None).await?;
@@ -71,7 +72,8 @@ pub(super) async fn read(deployment: &mut Deployment) -> Result<Books, BoxError>
     let mails = PostgresConnector::new(&deployment.postgres("mails"), None).await?;
     let stock = MariaDbConnector::new(&deployment.mariadb(), None, None)?;
     let count_unfinished = async || -> Result<[i64; 4], BoxError> {
-        // The sequence of the queries matters: an order that commits between two of them is counted by the later one.
+        // The sequence of the queries matters: an order that commits between two of them is counted by the
+        // later one.
         Ok([
             query_integer(&orders, PREPARED).await?,
             query_integer(&payments, UNCHARGED).await?,

@@ -19,7 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// The baskets, ordered in turn. The first item sells out, and the last basket exceeds the limit of a payment.
+/// The baskets, ordered in turn. The first item sells out, and the last basket exceeds the limit of a
+/// payment.
 const BASKETS: [(&str, u32); 6] = [
     ("lamp", 2),
     ("chair", 1),
@@ -68,7 +69,8 @@ pub(super) async fn click_twice(
     (customer, [one, other])
 }
 
-/// Retries a request with its key until it is answered. Attempts alternate between the processes, as behind a load balancer.
+/// Retries a request with its key until it is answered. Attempts alternate between the processes, as behind a
+/// load balancer.
 async fn click(http: &HttpClient, shops: &[String; 2], first: usize, key: &str, order: &Value) -> Answer {
     let deadline = Instant::now() + TIMEOUT;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

@@ -19,11 +19,12 @@ use crate::demo::process::Process;
 use crate::http_client::HttpClient;
 use crate::payment_service::{DUE, RECEIVED};
 
-/// How long to wait for the processes to start, or for the last mails to be sent. It is long because a disk may stall, and a message that
-/// has failed five times is retried after half a minute.
+/// How long to wait for the processes to start, or for the last mails to be sent. It is long because a disk
+/// may stall, and a message that has failed five times is retried after half a minute.
 const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Server settings that suffice for three participants, the idempotency layer, and a connection for each message.
+/// Server settings that suffice for three participants, the idempotency layer, and a connection for each
+/// message.
 const POSTGRES: [(&str, &str); 3] = [
     ("max_connections", "300"),
     ("max_prepared_transactions", "200"),
@@ -113,8 +114,8 @@ impl Deployment {
         self.mariadb.url("main")
     }
 
-    /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started, because a service exits if its
-    /// database is down during its startup.
+    /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started,
+    /// because a service exits if its database is down during its startup.
     pub async fn restart(&mut self, process: Process) -> Result<(), BoxError> {
         let addresses: Vec<_> = Process::value_variants()
             .iter()
@@ -157,7 +158,8 @@ impl Deployment {
 
     /// Waits until the shop takes orders.
     pub async fn wait_until_open(&mut self) -> Result<(), BoxError> {
-        // This order is always refused: by the cluster until all services have registered, and then by the payment service.
+        // This order is always refused: by the cluster until all services have registered, and then by the
+        // payment service.
         let order = json!({ "customer": "the owner", "item": "table", "quantity": 10 });
         let (http, shops) = (HttpClient::default(), self.shops());
         let refused = async || {
@@ -176,7 +178,8 @@ impl Deployment {
         self.wait_until(refused).await
     }
 
-    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits
+    /// meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,
@@ -196,8 +199,8 @@ impl Deployment {
         self.ports.address(grpc_ports + process as u16)
     }
 
-    /// The address that a process binds last during startup, so a connection to it shows that the process has started. `None` for a
-    /// database server or the broker, because starting one blocks until it is ready.
+    /// The address that a process binds last during startup, so a connection to it shows that the process has
+    /// started. `None` for a database server or the broker, because starting one blocks until it is ready.
     fn last_address(&self, process: Process) -> Option<String> {
         match process {
             Process::OrderService1

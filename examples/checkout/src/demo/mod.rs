@@ -1,4 +1,5 @@
-//! Not part of the shop: starts its processes and servers, simulates customers who click twice, and audits the result.
+//! Not part of the shop: starts its processes and servers, simulates customers who click twice, and audits
+//! the result.
 
 mod audit;
 mod books;

@@ -36,8 +36,8 @@ pub struct RunResult {
 }
 
 impl Report {
-    /// Whether every effect happened once with the layer, and some effects twice without it. The second condition shows that the run
-    /// produces duplicates for the layer to prevent.
+    /// Whether every effect happened once with the layer, and some effects twice without it. The second
+    /// condition shows that the run produces duplicates for the layer to prevent.
     pub fn holds(&self) -> bool {
         let without = &self.without_keys.findings;
         self.with_keys.findings.violations.is_empty() && without.charged_twice > 0 && without.mailed_twice > 0

@@ -22,7 +22,8 @@ const HAS_FORM: &str = "document.readyState === 'complete' && document.querySele
 /// A fake shop that records the page's requests.
 #[derive(Default)]
 struct Shop {
-    /// If true, the shop answers 422, as if its prices had changed since an earlier request. If false, it places each order.
+    /// If true, the shop answers 422, as if its prices had changed since an earlier request. If false, it
+    /// places each order.
     has_new_prices: bool,
     /// The statuses with which a simulated proxy refuses the next requests, popped from the end.
     refusals: Mutex<Vec<StatusCode>>,

@@ -6,10 +6,12 @@ use unanimo_client::Decision;
 
 use crate::demo::books::{Books, ItemCount};
 
-/// The answer to each order. `None` if no answer arrived, in which case the order may or may not have been placed.
+/// The answer to each order. `None` if no answer arrived, in which case the order may or may not have been
+/// placed.
 pub type Answers = BTreeMap<i64, Option<Decision>>;
 
-/// Returns all violations. Call it after the last transaction has ended. `stock` is the quantity of each item before the first order.
+/// Returns all violations. Call it after the last transaction has ended. `stock` is the quantity of each item
+/// before the first order.
 pub fn audit(stock: &BTreeMap<String, i64>, answers: &Answers, books: &Books) -> Vec<String> {
     let mut found = Vec::new();
     let in_books = books.orders.keys().chain(books.deliveries.keys()).copied();

@@ -27,8 +27,8 @@ impl Books {
     /// Reads both databases.
     pub async fn read(postgres: &str, mariadb: &str) -> Result<Self, BoxError> {
         let mut sql = PgConnection::connect(postgres).await?;
-        // Counts prepared transactions before reading the orders, so that a transaction that commits between the two queries is not missed
-        // by both.
+        // Counts prepared transactions before reading the orders, so that a transaction that commits between
+        // the two queries is not missed by both.
         let prepared: i64 = query_scalar("select count(*) from pg_prepared_xacts")
             .fetch_one(&mut sql)
             .await?;

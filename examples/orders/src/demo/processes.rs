@@ -1,4 +1,5 @@
-//! The processes of the shop: three coordinators, both services, and a private database server for each service.
+//! The processes of the shop: three coordinators, both services, and a private database server for each
+//! service.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,8 @@ use crate::demo::books::Books;
 
 /// Coordinator nodes. Three of them tolerate the loss of one.
 const NODES: u16 = 3;
-/// How long to wait for the processes to start, or for the last transactions to end. It is long because a disk may stall.
+/// How long to wait for the processes to start, or for the last transactions to end. It is long because a
+/// disk may stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A process of the shop, which can be killed.
@@ -45,7 +47,8 @@ pub struct Shop {
 }
 
 impl Shop {
-    /// Starts everything, with all data and logs in this folder. `executable` is this example's program. Blocks for a few seconds.
+    /// Starts everything, with all data and logs in this folder. `executable` is this example's program.
+    /// Blocks for a few seconds.
     pub fn start(executable: &Path, folder: &Path) -> Result<Self, BoxError> {
         let orders =
             PostgresServer::start(&folder.join("postgres"), &[("max_prepared_transactions", "100")])?;
@@ -93,8 +96,8 @@ impl Shop {
         self.processes.start(process)
     }
 
-    /// Waits until no transaction is prepared, and then reads both databases. The wait is needed because customers may receive their
-    /// answers before the services commit.
+    /// Waits until no transaction is prepared, and then reads both databases. The wait is needed because
+    /// customers may receive their answers before the services commit.
     pub async fn books(&mut self) -> Result<Books, BoxError> {
         let (postgres, mariadb) = (self.orders.url("postgres"), self.stock.url("main"));
         let read = async || {
@@ -108,7 +111,8 @@ impl Shop {
         self.wait_until(read).await
     }
 
-    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits meanwhile.
+    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits
+    /// meanwhile.
     pub async fn wait_until<T>(
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,

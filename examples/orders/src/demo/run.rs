@@ -23,7 +23,8 @@ const ITEMS: [&str; 4] = ["lamp", "chair", "table", "shelf"];
 /// Waits until the shop takes orders, and returns a client.
 pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
     let client = Client::connect("shop".parse()?, shop.coordinators())?;
-    // This order is always refused: by the cluster until both services have registered, and then by the stock service.
+    // This order is always refused: by the cluster until both services have registered, and then by the stock
+    // service.
     let first = CustomerOrder {
         number: 0,
         customer: "the owner".to_owned(),

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 /// One directory of files. Names are plain file names.
 ///
-/// All IO of a journal goes through this trait, so the same code runs on a [`RealDisk`](crate::RealDisk) and on a
-/// [`SimulatedDisk`](crate::SimulatedDisk), which injects lost writes, torn writes and errors.
+/// All IO of a journal goes through this trait, so the same code runs on a [`RealDisk`](crate::RealDisk) and
+/// on a [`SimulatedDisk`](crate::SimulatedDisk), which injects lost writes, torn writes and errors.
 pub trait Disk: Send + Sync + 'static {
     /// The names of all files, in any order.
     fn list(&self) -> io::Result<Vec<String>>;
@@ -32,8 +32,8 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_directory(&self) -> io::Result<()>;
 }
 
-/// An open file, read and written at explicit offsets. It grows when it is written past its end; the journal never
-/// shortens one.
+/// An open file, read and written at explicit offsets. It grows when it is written past its end; the journal
+/// never shortens one.
 pub trait DiskFile: Send + Sync + 'static {
     /// The length in bytes.
     fn length(&self) -> io::Result<u64>;
@@ -41,7 +41,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Fills the whole buffer from `offset`; fails with `UnexpectedEof` if the file is too short.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
-    /// Writes all of `bytes` at `offset`. Until a sync has returned, a power loss may lose any part of the write.
+    /// Writes all of `bytes` at `offset`. Until a sync has returned, a power loss may lose any part of the
+    /// write.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes the bytes written so far survive a power loss (`fdatasync`).

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, DiskFile};
 
-/// A directory of the file system. It is locked until this value is dropped, so that two processes cannot write to the same journal.
+/// A directory of the file system. It is locked until this value is dropped, so that two processes cannot
+/// write to the same journal.
 #[derive(Debug)]
 pub struct RealDisk {
     directory: PathBuf,
@@ -25,7 +26,8 @@ enum Access {
 impl RealDisk {
     /// Opens and locks the directory. A missing one is created durably.
     ///
-    /// Fails with `ResourceBusy` if another process, or another `RealDisk` of this process, has locked the directory.
+    /// Fails with `ResourceBusy` if another process, or another `RealDisk` of this process, has locked the
+    /// directory.
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<RealDisk> {
         let directory = directory.into();
         create_durably(&directory)?;
@@ -45,7 +47,8 @@ impl RealDisk {
         })
     }
 
-    /// Opens an existing directory for reads only: takes no lock, and refuses every change. For inspecting a journal that may be in use.
+    /// Opens an existing directory for reads only: takes no lock, and refuses every change. For inspecting a
+    /// journal that may be in use.
     pub fn open_read_only(directory: impl Into<PathBuf>) -> io::Result<RealDisk> {
         let directory = directory.into();
         let handle = File::open(&directory)?;
@@ -69,15 +72,16 @@ impl RealDisk {
 
 impl Drop for RealDisk {
     fn drop(&mut self) {
-        // Unlocked explicitly: a child process that is being spawned inherits a copy of the handle, which would hold the lock until the
-        // child's `exec`.
+        // Unlocked explicitly: a child process that is being spawned inherits a copy of the handle, which
+        // would hold the lock until the child's `exec`.
         let _ = self.handle.unlock();
     }
 }
 
 /// Creates the directory with its missing parents, and syncs every directory that got a new entry.
 fn create_durably(directory: &Path) -> io::Result<()> {
-    // The direct parent is synced even if no directory is missing, because an earlier start may have crashed before its sync.
+    // The direct parent is synced even if no directory is missing, because an earlier start may have crashed
+    // before its sync.
     let mut parents = Vec::new();
     let mut path = directory;
     loop {
@@ -151,8 +155,9 @@ impl Disk for RealDisk {
 
 struct RealFile(File);
 
-/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. Without this limit, the kernel would cache each such write as
-/// one large page (a folio), and each later write of a small record would traverse that whole page.
+/// Maximum bytes of one write. Segments are zeroed in writes of megabytes. Without this limit, the kernel
+/// would cache each such write as one large page (a folio), and each later write of a small record would
+/// traverse that whole page.
 const PIECE_BYTES: usize = 64 * 1024;
 
 impl DiskFile for RealFile {

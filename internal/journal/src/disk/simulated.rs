@@ -9,11 +9,13 @@ use crate::disk::{Disk, DiskFile};
 
 /// A directory of files in memory, for tests and simulations. Clones share the same files.
 ///
-/// Unsynced bytes can be read, as from the page cache, and may be lost in a [`crash`](SimulatedDisk::crash). Names may be lost,
-/// too: a create, rename or remove is durable only after `sync_directory`. The seeds determine every loss.
+/// Unsynced bytes can be read, as from the page cache, and may be lost in a [`crash`](SimulatedDisk::crash).
+/// Names may be lost, too: a create, rename or remove is durable only after `sync_directory`. The seeds
+/// determine every loss.
 ///
-/// Creates, writes, syncs, renames and removes count as operations, reads do not. Faults are injected by operation number, so a test can
-/// first count the operations of a workload, and then repeat it with a fault at each of them.
+/// Creates, writes, syncs, renames and removes count as operations, reads do not. Faults are injected by
+/// operation number, so a test can first count the operations of a workload, and then repeat it with a fault
+/// at each of them.
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedDisk {
     machine: Arc<Mutex<Machine>>,
@@ -30,8 +32,9 @@ impl SimulatedDisk {
         SimulatedDisk::default()
     }
 
-    /// Simulates a power loss and a restart. The seed determines which unsynced bytes each file keeps: none, a prefix, any version of
-    /// each 512-byte sector, or all. Afterwards open handles are invalid, and injected faults are cleared.
+    /// Simulates a power loss and a restart. The seed determines which unsynced bytes each file keeps: none,
+    /// a prefix, any version of each 512-byte sector, or all. Afterwards open handles are invalid, and
+    /// injected faults are cleared.
     pub fn crash(&self, seed: u64) {
         let mut random = SplitMix64::new(seed);
         let mut machine = self.lock();
@@ -52,14 +55,14 @@ impl SimulatedDisk {
         machine.restart();
     }
 
-    /// Simulates a restart of the process without a power loss, as after `kill -9`: all written data can be read, but remains unsynced.
-    /// Afterwards open handles are invalid, and injected faults are cleared.
+    /// Simulates a restart of the process without a power loss, as after `kill -9`: all written data can be
+    /// read, but remains unsynced. Afterwards open handles are invalid, and injected faults are cleared.
     pub fn power_on(&self) {
         self.lock().reboot();
     }
 
-    /// Simulates a power loss at operation number `operation` (see [`operations`](SimulatedDisk::operations)): this and all later
-    /// operations and reads fail.
+    /// Simulates a power loss at operation number `operation` (see
+    /// [`operations`](SimulatedDisk::operations)): this and all later operations and reads fail.
     pub fn power_off_at_operation(&self, operation: u64) {
         self.lock().off_at = Some(operation);
     }
@@ -69,7 +72,8 @@ impl SimulatedDisk {
         self.lock().sync_fault = Some((nth, lose));
     }
 
-    /// Makes the `nth` write from now on (1 is the next one) fail with this error number, after writing half of its bytes.
+    /// Makes the `nth` write from now on (1 is the next one) fail with this error number, after writing half
+    /// of its bytes.
     pub fn fail_nth_write(&self, nth: u64, errno: i32) {
         self.lock().write_fault = Some((nth, errno));
     }

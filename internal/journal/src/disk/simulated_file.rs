@@ -81,7 +81,8 @@ impl SimulatedFile {
         damage(&mut self.durable);
     }
 
-    /// Simulates a power loss. Of the unsynced writes it keeps none, a prefix, any version of each sector, or all.
+    /// Simulates a power loss. Of the unsynced writes it keeps none, a prefix, any version of each sector, or
+    /// all.
     pub(crate) fn crash(&mut self, random: &mut SplitMix64) {
         match random.below(4) {
             0 => {}
@@ -102,7 +103,8 @@ impl SimulatedFile {
         }
     }
 
-    /// Picks a version of each sector independently: its content before the unsynced writes, or after one of them.
+    /// Picks a version of each sector independently: its content before the unsynced writes, or after one of
+    /// them.
     fn keep_sectors(&mut self, random: &mut SplitMix64) {
         let before = self.durable.clone();
         let sectors = self.cached.len().div_ceil(SECTOR_BYTES);

@@ -1,4 +1,5 @@
-//! The state of a simulated disk: its files, its visible and its durable directory entries, and the injected faults.
+//! The state of a simulated disk: its files, its visible and its durable directory entries, and the injected
+//! faults.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,8 +11,8 @@ use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 pub enum UnsyncedLoss {
     /// They stay unsynced, and a later sync makes them durable.
     Nothing,
-    /// They can be read until the next crash, but are marked as clean, so that no later sync makes them durable. This is Linux's
-    /// behaviour.
+    /// They can be read until the next crash, but are marked as clean, so that no later sync makes them
+    /// durable. This is Linux's behaviour.
     Data,
 }
 
@@ -23,7 +24,8 @@ pub(crate) struct Machine {
     pub(crate) visible: BTreeMap<String, u64>,
     /// The directory entries that survive a power loss.
     pub(crate) durable: BTreeMap<String, u64>,
-    /// The changes of `visible` that are not in `durable`. After a power loss each of them is either complete or lost.
+    /// The changes of `visible` that are not in `durable`. After a power loss each of them is either complete
+    /// or lost.
     pub(crate) entries: Vec<EntryChange>,
     /// The number of restarts. Handles that were opened before the last one are invalid.
     pub(crate) boot: u64,

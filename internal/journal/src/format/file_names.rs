@@ -29,8 +29,9 @@ impl FileNames {
         }
     }
 
-    /// Derives the names from the files of an unknown journal. The most frequent prefix wins, and in a tie the shortest, because a copy
-    /// usually has a longer name than its original. The prefix is empty if no file has the name of a segment.
+    /// Derives the names from the files of an unknown journal. The most frequent prefix wins, and in a tie
+    /// the shortest, because a copy usually has a longer name than its original. The prefix is empty if no
+    /// file has the name of a segment.
     pub(crate) fn guess(files: &[String]) -> FileNames {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         for prefix in files.iter().filter_map(|file| prefix_of(file)) {

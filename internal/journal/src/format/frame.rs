@@ -1,4 +1,5 @@
-//! The format of a frame, the unit of writing: a header of 32 bytes and a body, at an offset that is a multiple of 8.
+//! The format of a frame, the unit of writing: a header of 32 bytes and a body, at an offset that is a
+//! multiple of 8.
 //!
 //! ```text
 //!  0  crc             u32   CRC-32C over segment number, offset, bytes 4.. of the header, and the body
@@ -9,17 +10,19 @@
 //! 24  durable_before  u64   everything up to this position was durable when the frame was written
 //! ```
 //!
-//! All numbers are little-endian. The checksum covers the address, so a misplaced frame is invalid: a misdirected write, a copy inside a
-//! payload, or a frame of another segment. `previous` links each frame to the one before, so remnants of a torn group commit cannot become
-//! a part of the journal. A *chained* frame is any frame except a seal. Seals are left out of the chain because the next frame in the same
-//! segment overwrites them.
+//! All numbers are little-endian. The checksum covers the address, so a misplaced frame is invalid: a
+//! misdirected write, a copy inside a payload, or a frame of another segment. `previous` links each frame to
+//! the one before, so remnants of a torn group commit cannot become a part of the journal. A *chained* frame
+//! is any frame except a seal. Seals are left out of the chain because the next frame in the same segment
+//! overwrites them.
 
 use crate::sequence::Sequence;
 
 pub(crate) const ALIGNMENT: u64 = 8;
 pub(crate) const HEADER_BYTES: usize = 32;
 
-/// The body of a truncation or a release begins with a position: the last that a truncation keeps, or the first that a release keeps.
+/// The body of a truncation or a release begins with a position: the last that a truncation keeps, or the
+/// first that a release keeps.
 const POSITION_BYTES: usize = 8;
 
 /// Maximum overhead of a frame, without padding. A truncation has the largest overhead.
@@ -131,7 +134,8 @@ impl<'a> Content<'a> {
     }
 }
 
-/// Appends a frame to `buffer`, and returns its checksum, which the next frame stores in its `previous` field.
+/// Appends a frame to `buffer`, and returns its checksum, which the next frame stores in its `previous`
+/// field.
 pub(crate) fn encode(
     buffer: &mut Vec<u8>,
     address: Address,

@@ -1,4 +1,5 @@
-//! The format on disk: a directory of segment files, each a sequence of checksummed frames, and the scan that finds their records.
+//! The format on disk: a directory of segment files, each a sequence of checksummed frames, and the scan that
+//! finds their records.
 
 pub(crate) mod file_names;
 pub(crate) mod frame;

@@ -1,12 +1,13 @@
-//! Scans the frames of all segments in order, and finds the records, the tail, and the proof of durability. Read-only. Used to open and
-//! to inspect a journal.
+//! Scans the frames of all segments in order, and finds the records, the tail, and the proof of durability.
+//! Read-only. Used to open and to inspect a journal.
 //!
-//! A frame belongs to the journal if its checksum is valid at its address, if it contains the checksum of the previous frame (not counting
-//! seals), and if it has the next position. The *tail* is the first address without such a frame.
+//! A frame belongs to the journal if its checksum is valid at its address, if it contains the checksum of the
+//! previous frame (not counting seals), and if it has the next position. The *tail* is the first address
+//! without such a frame.
 //!
-//! Each frame contains the position up to which all records were durable when it was written. The *proof* is the highest such position in
-//! any valid frame, before or after the tail. If the proof is higher than the position of the last valid record, durable records are
-//! missing, which a power loss cannot cause.
+//! Each frame contains the position up to which all records were durable when it was written. The *proof* is
+//! the highest such position in any valid frame, before or after the tail. If the proof is higher than the
+//! position of the last valid record, durable records are missing, which a power loss cannot cause.
 
 use std::ops::Range;
 
@@ -141,7 +142,8 @@ impl Scan {
         }
     }
 
-    /// Accounts for the segments that recovery has skipped, and for the release position in the owner's replay hint.
+    /// Accounts for the segments that recovery has skipped, and for the release position in the owner's
+    /// replay hint.
     pub(crate) fn account_for_unread(&mut self, unread: &[SegmentStart], released: Sequence) {
         if let Some(oldest) = unread.first() {
             self.start = Some(oldest.first.previous());
@@ -159,13 +161,14 @@ impl Scan {
         oldest > 1 && self.start.is_some_and(|start| start.next() > self.released)
     }
 
-    /// Whether a seal after the last record states that all records are durable. The writer writes a seal only after everything was
-    /// synced, so frames that carry no record are durable, too.
+    /// Whether a seal after the last record states that all records are durable. The writer writes a seal
+    /// only after everything was synced, so frames that carry no record are durable, too.
     pub(crate) fn is_sealed(&self) -> bool {
         matches!(self.tail, Some(Tail { stop: Stop::Seal { durable_before }, .. }) if durable_before == self.last)
     }
 
-    /// Whether the first frame of a segment continues the positions and the checksum chain of the previous segment.
+    /// Whether the first frame of a segment continues the positions and the checksum chain of the previous
+    /// segment.
     fn continues_with(&self, frame: &Frame<'_>) -> bool {
         let follows = match self.phase {
             // The first scanned segment has no scanned predecessor to compare with.
@@ -236,7 +239,8 @@ impl Scan {
         }
     }
 
-    /// Looks for valid frames at every aligned offset after the tail, because the length of a damaged frame may be wrong.
+    /// Looks for valid frames at every aligned offset after the tail, because the length of a damaged frame
+    /// may be wrong.
     fn scan_leftover(
         &mut self,
         from: Address,

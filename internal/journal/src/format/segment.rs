@@ -1,4 +1,5 @@
-//! The format of a segment file. The module [`segment_directory`](crate::format::segment_directory) creates and removes the files.
+//! The format of a segment file. The module [`segment_directory`](crate::format::segment_directory) creates
+//! and removes the files.
 //!
 //! ```text
 //!  0  magic    8 bytes   "UNANIMOJ"
@@ -10,8 +11,8 @@
 //! 64  frames, then zeros to the end
 //! ```
 //!
-//! A segment is zeroed to its whole length under a temporary name, synced, and then renamed. So a crash cannot leave a short file or a torn
-//! header under the final name, and either one indicates damage.
+//! A segment is zeroed to its whole length under a temporary name, synced, and then renamed. So a crash
+//! cannot leave a short file or a torn header under the final name, and either one indicates damage.
 
 use std::sync::Arc;
 
@@ -119,8 +120,9 @@ pub(crate) struct Segment {
     pub(crate) length: u64,
 }
 
-/// The first bytes of a new segment; the rest of the file is zeros. Only segment 1 is created with its first frame. In later segments the
-/// writer adds that frame, because it contains the checksum of the previous frame.
+/// The first bytes of a new segment; the rest of the file is zeros. Only segment 1 is created with its first
+/// frame. In later segments the writer adds that frame, because it contains the checksum of the previous
+/// frame.
 pub(crate) fn initial_bytes(number: u64, length: u64) -> Vec<u8> {
     let mut bytes = encode_header(number, length);
     if number == 1 {

@@ -10,7 +10,8 @@ use crate::format::file_names::FileNames;
 use crate::format::segment::{Segment, initial_bytes};
 use crate::mutants::{self, Mutant};
 
-/// Bytes that are zeroed between two syncs. A single sync of a whole segment would delay the journal's forced writes.
+/// Bytes that are zeroed between two syncs. A single sync of a whole segment would delay the journal's forced
+/// writes.
 const ZERO_CHUNK_BYTES: usize = 4 * 1024 * 1024;
 
 /// The directory of one journal.
@@ -25,7 +26,8 @@ pub(crate) struct SegmentDirectory {
 }
 
 impl SegmentDirectory {
-    /// Creates a segment, preallocated to its full length and durable. `None` if the journal was closed meanwhile.
+    /// Creates a segment, preallocated to its full length and durable. `None` if the journal was closed
+    /// meanwhile.
     pub(crate) fn create_segment(&self, number: u64) -> Result<Option<Segment>, JournalFailure> {
         let temporary = self.names.temporary(number);
         let name = self.names.segment(number);
@@ -65,8 +67,8 @@ impl SegmentDirectory {
         }))
     }
 
-    /// Removes a segment, and syncs the directory. Without the sync, a power loss could undo this removal and keep a later one,
-    /// which would leave a gap.
+    /// Removes a segment, and syncs the directory. Without the sync, a power loss could undo this removal and
+    /// keep a later one, which would leave a gap.
     pub(crate) fn remove_segment(&self, number: u64) -> Result<(), JournalFailure> {
         let name = self.names.segment(number);
         self.with_context("remove", &name, self.disk.remove(&name))?;

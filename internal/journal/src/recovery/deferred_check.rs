@@ -1,8 +1,9 @@
-//! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified after the journal is open.
+//! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified
+//! after the journal is open.
 //!
-//! Recovery reads only the first frame of such a segment, unless the owner wants one of its records replayed. Damage to a skipped segment
-//! is harmless as long as the owner has its records elsewhere. [`DeferredCheck::check_next`] detects the damage before a full replay needs
-//! the segment.
+//! Recovery reads only the first frame of such a segment, unless the owner wants one of its records replayed.
+//! Damage to a skipped segment is harmless as long as the owner has its records elsewhere.
+//! [`DeferredCheck::check_next`] detects the damage before a full replay needs the segment.
 
 use std::collections::VecDeque;
 
@@ -17,10 +18,12 @@ use crate::options::Options;
 use crate::recovery::replay_hint::ReplayHint;
 use crate::recovery::segment_reader::{SegmentReader, read_segment};
 
-/// Bytes that one call of `check_next` reads. Reading a whole segment in one call would delay the journal's forced writes.
+/// Bytes that one call of `check_next` reads. Reading a whole segment in one call would delay the journal's
+/// forced writes.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
-/// The segments that [`Journal::open_as_known`] left unread, to be verified with [`check_next`](Self::check_next).
+/// The segments that [`Journal::open_as_known`] left unread, to be verified with
+/// [`check_next`](Self::check_next).
 pub struct DeferredCheck {
     directory: SegmentDirectory,
     options: Options,
@@ -51,17 +54,18 @@ impl DeferredCheck {
 
     /// Chooses the segments whose reading can be deferred.
     ///
-    /// The record `hint.from` and all earlier ones are durable, so frames of a torn group can only have later positions. Therefore that
-    /// record is in the last segment that begins at or before `hint.from`. Recovery reads from one segment earlier, because the earlier
-    /// segment's seal may be the only proof that the following records were durable.
+    /// The record `hint.from` and all earlier ones are durable, so frames of a torn group can only have later
+    /// positions. Therefore that record is in the last segment that begins at or before `hint.from`. Recovery
+    /// reads from one segment earlier, because the earlier segment's seal may be the only proof that the
+    /// following records were durable.
     pub(crate) fn plan(
         directory: &SegmentDirectory,
         options: &Options,
         numbers: &[u64],
         hint: &ReplayHint<'_>,
     ) -> Result<DeferredCheck, OpenError> {
-        // Rejects a hint that marks records after the landmark as released. The owner does not have them, and the replay would skip them
-        // even if they are still in the journal.
+        // Rejects a hint that marks records after the landmark as released. The owner does not have them, and
+        // the replay would skip them even if they are still in the journal.
         if hint.released > hint.landmark.next() {
             return Err(hint.mismatch_error(options));
         }
@@ -69,7 +73,8 @@ impl DeferredCheck {
         for number in numbers {
             heads.push(read_head(directory, options, *number)?);
         }
-        // Fails early if the landmark precedes the oldest segment: the scan would read every segment without finding it.
+        // Fails early if the landmark precedes the oldest segment: the scan would read every segment without
+        // finding it.
         let oldest = heads.first().copied().flatten();
         if oldest.is_some_and(|oldest| oldest.start.first > hint.landmark) {
             return Err(hint.mismatch_error(options));
@@ -106,15 +111,16 @@ impl DeferredCheck {
         Ok(())
     }
 
-    /// Reads up to 1 MiB of the oldest unread segment that has not been released. Verifies the segment after its last chunk. Returns false
-    /// if no segment is left.
+    /// Reads up to 1 MiB of the oldest unread segment that has not been released. Verifies the segment after
+    /// its last chunk. Returns false if no segment is left.
     ///
-    /// An error means that the segment is damaged or cannot be read. The journal remains usable, and the next call continues with the
-    /// next segment.
+    /// An error means that the segment is damaged or cannot be read. The journal remains usable, and the next
+    /// call continues with the next segment.
     pub fn check_next(&mut self, journal: &Journal) -> Result<bool, OpenError> {
         while let (Some(head), Some(next)) = (self.heads.front().copied(), self.heads.get(1).copied()) {
             let checked = self.check_chunk(head, next);
-            // Checked after the read, because a read error does not matter if the segment was released and removed during the read.
+            // Checked after the read, because a read error does not matter if the segment was released and
+            // removed during the read.
             let is_kept = journal.has_segment(head.start.number);
             if is_kept && matches!(checked, Ok(false)) {
                 return Ok(true);

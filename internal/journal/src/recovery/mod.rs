@@ -1,7 +1,7 @@
 //! Recovery: scans a journal, repairs a torn tail, and replays the records. Any other damage is an error.
 //!
-//! Nothing is changed on disk before the scan has shown that the journal is valid. No record is replayed before it is durable, and no
-//! record can be appended before a torn tail is zeroed.
+//! Nothing is changed on disk before the scan has shown that the journal is valid. No record is replayed
+//! before it is durable, and no record can be appended before a torn tail is zeroed.
 
 pub(crate) mod deferred_check;
 mod repair;
@@ -43,9 +43,10 @@ pub type Replay<'a> = dyn FnMut(Sequence, &[u8]) -> Result<(), Box<dyn Error + S
 impl Journal {
     /// Opens the journal in this directory, or creates it, and replays every live record, oldest first.
     ///
-    /// Replayed records are durable. A torn tail is removed first, which loses no acknowledged record. Any other damage is an error that
-    /// names the remedy. The replay begins at or after the last durable release, so it may include records whose release was not yet
-    /// durable. An error from `replay` aborts recovery.
+    /// Replayed records are durable. A torn tail is removed first, which loses no acknowledged record. Any
+    /// other damage is an error that names the remedy. The replay begins at or after the last durable
+    /// release, so it may include records whose release was not yet durable. An error from `replay` aborts
+    /// recovery.
     pub fn open(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -57,9 +58,9 @@ impl Journal {
 
     /// As [`open`](Self::open), with a replay hint: only records that the owner does not have are replayed.
     ///
-    /// If the owner has all records of a segment, recovery reads only the header and first frame of the segment. Only
-    /// [`DeferredCheck::check_next`] detects damage to the rest. Recovery still verifies all replayed records, as well as the segments that
-    /// determine where the journal ends.
+    /// If the owner has all records of a segment, recovery reads only the header and first frame of the
+    /// segment. Only [`DeferredCheck::check_next`] detects damage to the rest. Recovery still verifies all
+    /// replayed records, as well as the segments that determine where the journal ends.
     ///
     /// Requires that the option [`reads_back`](Options::reads_back) is false.
     pub fn open_as_known(
@@ -156,7 +157,8 @@ impl RecoveredJournal {
         self.index.push_back(index);
     }
 
-    /// Removes the preallocated segments if `segment_bytes` has changed. Begins with the newest, so that a crash leaves no gap.
+    /// Removes the preallocated segments if `segment_bytes` has changed. Begins with the newest, so that a
+    /// crash leaves no gap.
     fn remove_resized(&mut self, directory: &SegmentDirectory) -> Result<(), JournalFailure> {
         if self
             .ready
@@ -170,8 +172,8 @@ impl RecoveredJournal {
         Ok(())
     }
 
-    /// Replays the wanted records. Reads their segments a second time, because the scan ran before the repair, when they were not yet known
-    /// to be durable.
+    /// Replays the wanted records. Reads their segments a second time, because the scan ran before the
+    /// repair, when they were not yet known to be durable.
     fn replay(
         &self,
         directory: &SegmentDirectory,

@@ -1,4 +1,5 @@
-//! Repairs a scanned journal before the first append: zeroes the bytes after the tail, and makes the records before the tail durable.
+//! Repairs a scanned journal before the first append: zeroes the bytes after the tail, and makes the records
+//! before the tail durable.
 
 use crate::failure::JournalFailure;
 use crate::format::frame::{self, Address, Content};
@@ -9,7 +10,8 @@ use crate::recovery::scanned_journal::{ScannedJournal, ScannedSegment};
 const CHUNK_BYTES: u64 = 1024 * 1024;
 
 impl ScannedJournal {
-    /// Removes temporary files, zeroes all bytes after the tail, rewrites records that may not be durable, and seals the journal.
+    /// Removes temporary files, zeroes all bytes after the tail, rewrites records that may not be durable,
+    /// and seals the journal.
     pub(crate) fn repair(self, directory: &SegmentDirectory) -> Result<ScannedJournal, JournalFailure> {
         for temporary in &self.temporaries {
             directory.with_context("remove", temporary, directory.disk.remove(temporary))?;
@@ -38,9 +40,9 @@ impl ScannedJournal {
         Ok(self)
     }
 
-    /// Writes zeros over all bytes after the tail, even if they read as zero. If an earlier recovery failed to sync its zeros, they may
-    /// exist only in the page cache, in pages marked as clean. After a power loss, torn records could then reappear after acknowledged
-    /// ones.
+    /// Writes zeros over all bytes after the tail, even if they read as zero. If an earlier recovery failed
+    /// to sync its zeros, they may exist only in the page cache, in pages marked as clean. After a power
+    /// loss, torn records could then reappear after acknowledged ones.
     fn zero_tail(
         &self,
         directory: &SegmentDirectory,
@@ -71,8 +73,8 @@ impl ScannedJournal {
         Ok(true)
     }
 
-    /// Rewrites every record that is not proven to be durable. After a failed sync, the record may exist only in the page cache, in pages
-    /// marked as clean, which another sync would not write.
+    /// Rewrites every record that is not proven to be durable. After a failed sync, the record may exist only
+    /// in the page cache, in pages marked as clean, which another sync would not write.
     fn rewrite_unproven(
         &self,
         directory: &SegmentDirectory,
@@ -100,7 +102,8 @@ impl ScannedJournal {
         Ok(from < until)
     }
 
-    /// The end of the last record that is proven to be durable. `None` if no open segment contains such a record.
+    /// The end of the last record that is proven to be durable. `None` if no open segment contains such a
+    /// record.
     fn proven_until(&self) -> Option<Address> {
         let proven = self.scan.proof?.sequence;
         let index = self.segments.iter().map(|scanned| &scanned.index);

@@ -1,5 +1,5 @@
-//! The scan of a journal when it is opened: reads every segment that the replay hint does not cover, changes nothing, and returns an error
-//! for damage.
+//! The scan of a journal when it is opened: reads every segment that the replay hint does not cover, changes
+//! nothing, and returns an error for damage.
 
 use crate::error::OpenError;
 use crate::format::file_names::{FileKind, FileNames};
@@ -35,8 +35,9 @@ pub(crate) struct ScannedSegment {
 }
 
 impl ScannedJournal {
-    /// Reads every segment that the replay hint does not cover. Returns an error for foreign or missing files, and for a hint of another
-    /// journal. [`check_no_loss`](Self::check_no_loss) checks for lost records.
+    /// Reads every segment that the replay hint does not cover. Returns an error for foreign or missing
+    /// files, and for a hint of another journal. [`check_no_loss`](Self::check_no_loss) checks for lost
+    /// records.
     pub(crate) fn read(
         directory: &SegmentDirectory,
         options: &Options,
@@ -76,7 +77,8 @@ impl ScannedJournal {
         Ok(scanned)
     }
 
-    /// Returns an error if the hint belongs to another journal, or is outdated: records after its landmark have been released.
+    /// Returns an error if the hint belongs to another journal, or is outdated: records after its landmark
+    /// have been released.
     fn check_landmark(&self, options: &Options, hint: &ReplayHint<'_>) -> Result<(), OpenError> {
         if self.recognised && self.scan.released <= hint.landmark.next() {
             return Ok(());
@@ -84,8 +86,9 @@ impl ScannedJournal {
         Err(hint.mismatch_error(options))
     }
 
-    /// Closes the segments that a repair will not change, so that a long journal stays within the open-file limit. A repair only zeroes the
-    /// bytes after the tail, and rewrites the records after the last one that is proven to be durable.
+    /// Closes the segments that a repair will not change, so that a long journal stays within the open-file
+    /// limit. A repair only zeroes the bytes after the tail, and rewrites the records after the last one that
+    /// is proven to be durable.
     fn close_proven(&mut self) {
         let (Some(tail), Some(proof)) = (self.scan.tail, self.scan.proof) else {
             return;
@@ -124,8 +127,9 @@ impl ScannedJournal {
             records.push(Extent::new(address.offset, frame.bytes()));
         });
         if self.segments.is_empty() && scan.end.is_none() {
-            // A crash cannot cause this: the first frame of segment 1 is durable before the file gets its final name, and the first frame
-            // of a later segment is durable before older segments are removed.
+            // A crash cannot cause this: the first frame of segment 1 is durable before the file gets its
+            // final name, and the first frame of a later segment is durable before older segments are
+            // removed.
             return Err(options.unusable_segment(&segment.name, "its first frame is damaged".to_string()));
         }
         let first = Sequence::new(self.scan.last.get() + 1 - records.len() as u64);

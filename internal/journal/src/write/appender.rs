@@ -195,8 +195,8 @@ impl Appender {
             result.map_err(|error| JournalFailure::new(self.journal, "sync", &segment.name, error))?;
         }
         self.durable = self.last;
-        // The seal of a full segment also states that the records written to the next segment are durable, so it is written after their
-        // sync.
+        // The seal of a full segment also states that the records written to the next segment are durable, so
+        // it is written after their sync.
         for full in std::mem::take(&mut self.full) {
             self.write_seal_at(&full.segment, full.tail, full.last, full.chain)?;
         }

@@ -1,5 +1,5 @@
-//! The write path: the queue of appended records, and the writer that makes them durable by group commit. A record is acknowledged only
-//! after its forced write.
+//! The write path: the queue of appended records, and the writer that makes them durable by group commit. A
+//! record is acknowledged only after its forced write.
 
 pub(crate) mod appender;
 pub(crate) mod running_writer;

@@ -16,9 +16,11 @@ pub enum DiskExecutor {
     /// On separate threads, for real disks.
     #[default]
     Threads,
-    /// In tokio tasks, whose writes block the runtime. For simulated disks: the runtime alone schedules the work, so a run is reproducible.
+    /// In tokio tasks, whose writes block the runtime. For simulated disks: the runtime alone schedules the
+    /// work, so a run is reproducible.
     Tasks,
-    /// As `Tasks`, with a simulated disk delay before each group, so that a crash can lose records that are still queued.
+    /// As `Tasks`, with a simulated disk delay before each group, so that a crash can lose records that are
+    /// still queued.
     SlowTasks(Duration),
 }
 
@@ -32,7 +34,8 @@ pub enum RunningWriter {
 }
 
 impl RunningWriter {
-    /// Starts the writer. [`DiskExecutor::Tasks`] and [`DiskExecutor::SlowTasks`] require the caller to run inside a tokio runtime.
+    /// Starts the writer. [`DiskExecutor::Tasks`] and [`DiskExecutor::SlowTasks`] require the caller to run
+    /// inside a tokio runtime.
     ///
     /// # Errors
     ///
@@ -47,7 +50,8 @@ impl RunningWriter {
 
     /// Resolves when the writer has ended. Close the journal first.
     pub async fn ended(self) {
-        // Ignores the result: if the writer has panicked, the journal has failed, and already reports the failure.
+        // Ignores the result: if the writer has panicked, the journal has failed, and already reports the
+        // failure.
         match self {
             Self::Thread(thread) => drop(task::spawn_blocking(move || thread.join()).await),
             Self::Task(task) => drop(task.await),

@@ -40,7 +40,8 @@ enum Executor {
 }
 
 impl SegmentAllocator {
-    /// An allocator that runs its jobs inline. `active` is the segment that is being written, and `ready` are the segments after it.
+    /// An allocator that runs its jobs inline. `active` is the segment that is being written, and `ready` are
+    /// the segments after it.
     pub(crate) fn new(
         directory: SegmentDirectory,
         active: u64,
@@ -77,7 +78,8 @@ impl SegmentAllocator {
                 }
                 shared.wake_now(shared.lock());
             }
-            // Closes the channel, so that the writer detects the end of the thread even if there was no error.
+            // Closes the channel, so that the writer detects the end of the thread even if there was no
+            // error.
             drop(outbox);
             shared.wake_now(shared.lock());
         })?;
@@ -154,7 +156,8 @@ impl SegmentAllocator {
         Ok(segment)
     }
 
-    /// Ends the thread. A partly created segment keeps its temporary name, and the next recovery removes the file.
+    /// Ends the thread. A partly created segment keeps its temporary name, and the next recovery removes the
+    /// file.
     pub(crate) fn stop(&mut self) {
         self.directory.closing.store(true, Ordering::Relaxed);
         let inline = Executor::Inline {

@@ -25,8 +25,8 @@ impl SharedState {
         }
     }
 
-    /// Locks the state, ignoring poisoning. Callbacks never run under the lock, so only a failed assertion can poison it, and the writer
-    /// then still needs the state to mark the journal as failed.
+    /// Locks the state, ignoring poisoning. Callbacks never run under the lock, so only a failed assertion
+    /// can poison it, and the writer then still needs the state to mark the journal as failed.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -71,8 +71,9 @@ impl SharedState {
         self.linger_with(state);
     }
 
-    /// Waits until urgent work is queued or the linger time has passed, so that more records share the next sync. Also lingers with an
-    /// empty queue, so that deferrable appends during this time do not have to wake the writer.
+    /// Waits until urgent work is queued or the linger time has passed, so that more records share the next
+    /// sync. Also lingers with an empty queue, so that deferrable appends during this time do not have to
+    /// wake the writer.
     pub(crate) fn linger(&self) {
         self.linger_with(self.lock());
     }
@@ -97,7 +98,8 @@ impl SharedState {
         JournalFailure::new(self.options.name, "write", "its segments", error)
     }
 
-    /// Marks the journal as failed. The hooks run first, so that the owner stops serving before any callback runs.
+    /// Marks the journal as failed. The hooks run first, so that the owner stops serving before any callback
+    /// runs.
     pub(crate) fn fail(&self, failed: JournalFailure, written: Vec<Callback>) {
         let Some((hooks, queue)) = self.lock().fail(&failed) else {
             assert!(written.is_empty(), "nothing is written after a failure");

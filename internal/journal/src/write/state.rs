@@ -1,5 +1,5 @@
-//! The state of an open journal: the writer's queue, and the durable, truncated and released positions. It does no IO;
-//! [`SharedState`](crate::write::shared_state::SharedState) has the lock.
+//! The state of an open journal: the writer's queue, and the durable, truncated and released positions. It
+//! does no IO; [`SharedState`](crate::write::shared_state::SharedState) has the lock.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -23,7 +23,8 @@ pub(crate) struct QueuedRecord {
     pub(crate) payload: Bytes,
     /// Set for a truncation: the last position that it keeps.
     pub(crate) after: Option<Sequence>,
-    /// Called when the record is durable, or the journal has failed. A record without a callback forces no sync.
+    /// Called when the record is durable, or the journal has failed. A record without a callback forces no
+    /// sync.
     pub(crate) durable: Option<Callback>,
     pub(crate) priority: Priority,
 }
@@ -53,8 +54,8 @@ pub(crate) struct State {
     urgent: usize,
     /// The weight of the queued records and of those being written.
     pub(crate) queued_bytes: usize,
-    /// The payloads of the newest records, consecutive and ending just before `next`. Reads are served from here until the records are in
-    /// the index.
+    /// The payloads of the newest records, consecutive and ending just before `next`. Reads are served from
+    /// here until the records are in the index.
     pub(crate) pending: VecDeque<Bytes>,
     /// The segments with records, oldest first; the last one is being written.
     pub(crate) segments: VecDeque<SegmentStart>,
@@ -64,7 +65,8 @@ pub(crate) struct State {
     /// The owner has released all records before this position.
     pub(crate) released: Sequence,
     pub(crate) closing: bool,
-    /// Whether the writer has work besides the queue: a release, a result of the allocator, or the end of a linger.
+    /// Whether the writer has work besides the queue: a release, a result of the allocator, or the end of a
+    /// linger.
     pub(crate) wake_requested: bool,
     pub(crate) failed: Option<JournalFailure>,
     pub(crate) failure_hooks: Vec<FailureHook>,
@@ -72,7 +74,8 @@ pub(crate) struct State {
     pub(crate) sleep: Sleep,
 }
 
-/// The event that the writer's thread waits for. Only that event wakes the thread, because each wake-up costs a system call.
+/// The event that the writer's thread waits for. Only that event wakes the thread, because each wake-up costs
+/// a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sleep {
     Awake,
@@ -190,8 +193,8 @@ impl State {
         Some(next)
     }
 
-    /// Marks the journal as failed, and returns the failure hooks and the queued records, whose callbacks still have to run. `None` if the
-    /// journal had already failed.
+    /// Marks the journal as failed, and returns the failure hooks and the queued records, whose callbacks
+    /// still have to run. `None` if the journal had already failed.
     pub(crate) fn fail(
         &mut self,
         failed: &JournalFailure,

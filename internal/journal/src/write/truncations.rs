@@ -12,8 +12,8 @@ pub(crate) struct Truncations {
 }
 
 impl Truncations {
-    /// Adds a truncation that removes the positions `from..by`; `by` is the position of the truncation record itself. Truncations have to
-    /// be added in the order of `by`.
+    /// Adds a truncation that removes the positions `from..by`; `by` is the position of the truncation record
+    /// itself. Truncations have to be added in the order of `by`.
     pub(crate) fn cut(&mut self, from: Sequence, by: Sequence) {
         assert!(
             from <= by,

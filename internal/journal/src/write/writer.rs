@@ -52,8 +52,8 @@ struct Group {
     records: Vec<QueuedRecord>,
     release: Option<Sequence>,
     must_sync: bool,
-    /// Whether the journal was closed when the group was taken. The flag and the queue are read under one lock; otherwise the writer could
-    /// miss a record appended just before the close.
+    /// Whether the journal was closed when the group was taken. The flag and the queue are read under one
+    /// lock; otherwise the writer could miss a record appended just before the close.
     is_closing: bool,
 }
 
@@ -91,7 +91,8 @@ impl Writer {
         }
     }
 
-    /// Returns `Ready` if the next step has work. Otherwise registers the task, to be woken when work arrives.
+    /// Returns `Ready` if the next step has work. Otherwise registers the task, to be woken when work
+    /// arrives.
     pub fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.shared.lock();
         if state.wants_writer() {
@@ -164,10 +165,12 @@ impl Writer {
             }
             records.extend(state.pop_front());
         }
-        // If the group has reached its limit, the wake-up stays pending, so that the remaining records do not linger.
+        // If the group has reached its limit, the wake-up stays pending, so that the remaining records do not
+        // linger.
         state.wake_requested &= state.front().is_some();
-        // A release frame is written only if the release frees a whole segment, and covers only records before the frame. Every removal
-        // needs a new frame, because an earlier one may be in a segment that is about to be removed.
+        // A release frame is written only if the release frees a whole segment, and covers only records
+        // before the frame. Every removal needs a new frame, because an earlier one may be in a segment that
+        // is about to be removed.
         let last = records
             .last()
             .map_or(self.appender.last(), |record| record.sequence);
@@ -182,7 +185,8 @@ impl Writer {
         }
     }
 
-    /// Writes the group, syncs it if a record or the release requires it, and runs the callbacks. True if the group is durable.
+    /// Writes the group, syncs it if a record or the release requires it, and runs the callbacks. True if the
+    /// group is durable.
     fn write(&mut self, group: Group) -> Result<bool, (JournalFailure, Vec<Callback>)> {
         let Group {
             mut records,
@@ -218,7 +222,8 @@ impl Writer {
             self.remove_released(before);
         }
         self.preallocate();
-        // Checks the allocator's results after every group, because its failure has to be reported even if the queue is never empty.
+        // Checks the allocator's results after every group, because its failure has to be reported even if
+        // the queue is never empty.
         self.allocator.collect().map_err(|failed| (failed, Vec::new()))?;
         Ok(must_sync)
     }
@@ -255,7 +260,8 @@ impl Writer {
         }
     }
 
-    /// Removes the segments before a durable release. The release frame itself is in the active segment, which remains.
+    /// Removes the segments before a durable release. The release frame itself is in the active segment,
+    /// which remains.
     fn remove_released(&mut self, before: Sequence) {
         let mut state = self.shared.lock();
         let count = state.segments_before(before);

@@ -86,7 +86,8 @@ fn concurrent_appends_share_syncs() {
         answered.recv().unwrap().unwrap();
     }
     let syncs = disk.syncs() - before;
-    // One sync for the blocked group, one for each segment that the other records fill, and some for preallocated segments.
+    // One sync for the blocked group, one for each segment that the other records fill, and some for
+    // preallocated segments.
     assert!(syncs <= 8, "{syncs} syncs for {} appends", THREADS * APPENDS);
     journal.close();
     running.join().unwrap();

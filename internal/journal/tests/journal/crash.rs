@@ -1,10 +1,12 @@
-//! Power losses and failures at every operation: no acknowledged record is missing, and no other record appears.
+//! Power losses and failures at every operation: no acknowledged record is missing, and no other record
+//! appears.
 
 use crate::driver::oracle::Oracle;
 use crate::driver::{Driver, small};
 use unanimo_journal::{OpenError, SimulatedDisk, Step, UnsyncedLoss};
 
-/// The workload between two power losses. It is deterministic, so that each disk operation has the same number in every run.
+/// The workload between two power losses. It is deterministic, so that each disk operation has the same
+/// number in every run.
 fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenError> {
     let mut driver = Driver::try_open(disk, small())?;
     oracle.check(&driver, "start of the workload");
@@ -32,8 +34,8 @@ fn run_workload(disk: &SimulatedDisk, oracle: &mut Oracle) -> Result<(), OpenErr
                 oracle.append(&driver, long);
             }
         }
-        // With a single step the next group follows immediately. With more steps the writer first writes a seal, and creates or removes
-        // segments.
+        // With a single step the next group follows immediately. With more steps the writer first writes a
+        // seal, and creates or removes segments.
         let steps = if round % 2 == 0 { 1 } else { 4 };
         for _ in 0..steps {
             step(&mut driver, oracle);
@@ -144,7 +146,8 @@ fn a_power_loss_during_recovery_loses_nothing_acknowledged() {
     });
 }
 
-/// Runs the workload once for each of its syncs or writes, as counted by `count`, and makes that operation fail.
+/// Runs the workload once for each of its syncs or writes, as counted by `count`, and makes that operation
+/// fail.
 fn for_each_fault(
     count: impl Fn(&SimulatedDisk) -> u64,
     fail: impl Fn(&SimulatedDisk, u64),
@@ -236,8 +239,8 @@ fn a_failed_write_acknowledges_no_lost_record() {
     }
 }
 
-/// The first recovery zeroes a torn record, but the sync fails, and the zeros are only in the page cache. The record must not reappear
-/// after records that are acknowledged later.
+/// The first recovery zeroes a torn record, but the sync fails, and the zeros are only in the page cache. The
+/// record must not reappear after records that are acknowledged later.
 #[test]
 fn a_torn_record_does_not_reappear_if_the_sync_of_its_zeros_failed() {
     let mut tried = 0;

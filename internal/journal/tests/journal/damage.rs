@@ -9,7 +9,8 @@ struct Image {
     records: Records,
 }
 
-/// A journal with every kind of frame, idle in the middle of its third segment. The first segment was released.
+/// A journal with every kind of frame, idle in the middle of its third segment. The first segment was
+/// released.
 fn running_journal() -> (Driver, Image) {
     let disk = SimulatedDisk::new();
     let mut driver = Driver::open(&disk);
@@ -81,8 +82,8 @@ fn opens_whole(disk: &SimulatedDisk, records: &Records, context: &str) -> bool {
     }
 }
 
-/// The bytes of a segment whose damage must be detected: its header, and its frames without their padding. Seals are excluded, because the
-/// next group overwrites them.
+/// The bytes of a segment whose damage must be detected: its header, and its frames without their padding.
+/// Seals are excluded, because the next group overwrites them.
 fn protected_bytes(disk: &SimulatedDisk, file: &str) -> Vec<bool> {
     let inspection = inspect(disk).unwrap();
     let segment = inspection
@@ -310,7 +311,8 @@ fn a_foreign_record_is_refused_despite_a_valid_checksum() {
         disk.contents(FIRST_SEGMENT).unwrap()
     };
     let (mut ours, theirs) = (history("one", "two"), history("eno", "owt"));
-    // The second records of both journals have the same position and address, so the copied frame has a valid checksum.
+    // The second records of both journals have the same position and address, so the copied frame has a valid
+    // checksum.
     ours[136..176].copy_from_slice(&theirs[136..176]);
     let disk = SimulatedDisk::new();
     disk.put(FIRST_SEGMENT, &ours);
@@ -364,7 +366,8 @@ fn recovery_seals_the_records_so_that_later_damage_is_detected() {
 #[test]
 fn a_torn_tail_is_zeroed_before_the_next_append() {
     let disk = unsealed_journal();
-    // A remnant of a torn group: a valid frame that would continue the journal if the record before it was appended again.
+    // A remnant of a torn group: a valid frame that would continue the journal if the record before it was
+    // appended again.
     let mut driver = Driver::open(&disk);
     driver.append("aaa");
     driver.append("bbb");

@@ -54,7 +54,8 @@ fn a_journal_without_a_seal_is_open_or_torn() {
         "{ending}"
     );
 
-    // Damages the first of the two records. The second one is a stray frame, and does not prove that the first was durable.
+    // Damages the first of the two records. The second one is a stray frame, and does not prove that the
+    // first was durable.
     disk.flip_bit(FIRST_SEGMENT, 264 + 32, 0);
     let inspection = inspect(&disk).unwrap();
     assert!(matches!(&inspection.ending, Ending::Torn { last, offset: 264, .. } if last.get() == 3));

@@ -1,4 +1,5 @@
-//! Tests of the journal's public interface. Most use simulated disks; some run the journal's threads on a real disk.
+//! Tests of the journal's public interface. Most use simulated disks; some run the journal's threads on a
+//! real disk.
 
 // A test reports its failure by a panic.
 #![allow(clippy::unwrap_used)]

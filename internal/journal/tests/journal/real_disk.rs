@@ -82,7 +82,8 @@ fn a_linger_can_be_ended_early() {
     };
     let (journal, writer) = Journal::open(disk, options, &mut ignore).unwrap();
     let running = writer.spawn().unwrap();
-    // The writer may write the first record before it lingers. The others would linger for ten minutes without `end_linger`.
+    // The writer may write the first record before it lingers. The others would linger for ten minutes
+    // without `end_linger`.
     for number in 0..3 {
         let (answer, answered) = mpsc::channel();
         let callback = move |result| answer.send(result).unwrap();
@@ -139,7 +140,8 @@ fn released_segments_are_removed_during_appends() {
     let first = journal.first();
     assert_eq!(first, Sequence::new(60));
     drop(journal);
-    // Ten segments were filled. The replay begins at the last release that freed a segment, which may be before `first`.
+    // Ten segments were filled. The replay begins at the last release that freed a segment, which may be
+    // before `first`.
     let records = replay(disk.clone());
     assert!(records.contains_key(&first));
     assert!(records.len() < 12, "{}", records.len());

@@ -76,8 +76,9 @@ impl Owner {
         }
     }
 
-    /// Takes a replay hint that covers the durable records, and asks for the replay of a few earlier records. If the landmark is already
-    /// released, `released` alternates by round between the journal's first position and the landmark.
+    /// Takes a replay hint that covers the durable records, and asks for the replay of a few earlier records.
+    /// If the landmark is already released, `released` alternates by round between the journal's first
+    /// position and the landmark.
     fn take_hint(&mut self, driver: &Driver, round: u64) {
         let (durable, first) = (driver.journal.durable(), driver.journal.first());
         let landmark = Sequence::new(durable.get().saturating_sub(round % 3));
@@ -197,7 +198,8 @@ fn after_a_power_loss_at_any_operation_all_wanted_records_are_replayed() {
                 1 => disk.crash_losing_everything(),
                 seed => disk.crash(seed),
             }
-            // Tries the last hint and an earlier one, because the hint that an owner has stored may be older than its journal.
+            // Tries the last hint and an earlier one, because the hint that an owner has stored may be older
+            // than its journal.
             let last = owner.hints.len() - 1;
             for number in [last, last - (operation + seed) as usize % last] {
                 let context = format!("off at {operation}, crash {seed}, hint {number}");

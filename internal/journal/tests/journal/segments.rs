@@ -84,11 +84,13 @@ fn a_release_keeps_the_segment_with_its_own_frame() {
         driver.append(&"x".repeat(size));
     }
     driver.settle();
-    // Releases all records so far. This frees the first segment, and the release frame is written to the second one.
+    // Releases all records so far. This frees the first segment, and the release frame is written to the
+    // second one.
     driver.journal.release_before(at(5));
     driver.settle();
     assert_eq!(disk.contents(crate::driver::FIRST_SEGMENT), None);
-    // The next record begins the third segment. The second segment holds only released records and the release frame.
+    // The next record begins the third segment. The second segment holds only released records and the
+    // release frame.
     driver.append(&"x".repeat(1000));
     driver.settle();
     drop(driver);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::TableError;
 
-/// Linger: how long the writer delays a checkpoint if no caller is urgent, so that more callers share it. A checkpoint costs the same for
-/// one caller as for hundreds.
+/// Linger: how long the writer delays a checkpoint if no caller is urgent, so that more callers share it. A
+/// checkpoint costs the same for one caller as for hundreds.
 const LINGER: Duration = Duration::from_millis(100);
 
 /// The linger ends early when this many callers are queued.
@@ -66,8 +66,8 @@ impl CheckpointQueue {
                         callback: Some(callback),
                     });
                     state.urgent |= urgent || state.waiting.len() >= LINGER_MAX_CALLERS;
-                    // The writer waits for the first caller, then for an urgent one. A notification for any other caller would
-                    // waste a system call.
+                    // The writer waits for the first caller, then for an urgent one. A notification for any
+                    // other caller would waste a system call.
                     if was_empty || state.urgent != was_urgent {
                         self.changed.notify_one();
                     }
@@ -160,7 +160,8 @@ impl CheckpointQueue {
     }
 }
 
-/// Drop guard of a callback: if the callback has not run, the drop calls it with an error, so that the queued caller does not hang.
+/// Drop guard of a callback: if the callback has not run, the drop calls it with an error, so that the queued
+/// caller does not hang.
 pub(crate) struct Waiter {
     callback: Option<Callback>,
 }

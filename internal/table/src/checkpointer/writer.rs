@@ -10,8 +10,8 @@ use std::thread::JoinHandle;
 use crate::checkpointer::queue::{CheckpointQueue, Waiter, Work};
 use crate::{Table, TableError};
 
-/// Writes the checkpoints for the callers of a [`Checkpointer`](crate::Checkpointer). If the writer is dropped, every waiting caller gets
-/// an error.
+/// Writes the checkpoints for the callers of a [`Checkpointer`](crate::Checkpointer). If the writer is
+/// dropped, every waiting caller gets an error.
 pub struct CheckpointWriter {
     table: Arc<dyn Table>,
     queue: Arc<CheckpointQueue>,
@@ -38,7 +38,8 @@ impl CheckpointWriter {
         Self { table, queue }
     }
 
-    /// Runs the writer on a separate thread until the checkpointer is closed, its last handle is dropped, or a checkpoint fails.
+    /// Runs the writer on a separate thread until the checkpointer is closed, its last handle is dropped, or
+    /// a checkpoint fails.
     ///
     /// # Errors
     ///
@@ -69,8 +70,8 @@ impl CheckpointWriter {
         };
         let count = callers.len();
         let written = catch_unwind(AssertUnwindSafe(|| -> Result<(), TableError> {
-            // The checkpoint begins after every caller has applied its changes, so it covers all of them. Later callers wait for
-            // the next one.
+            // The checkpoint begins after every caller has applied its changes, so it covers all of them.
+            // Later callers wait for the next one.
             self.table.checkpoint()?;
             while let Some(caller) = callers.pop_front() {
                 caller.answer(Ok(()));

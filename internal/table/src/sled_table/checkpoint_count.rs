@@ -12,11 +12,11 @@ pub(crate) const CHECKPOINT_COUNT_FILE: &str = "table.floor";
 
 const BYTES: usize = 16;
 
-/// The minimum number of batches that the table must have. A table with fewer has lost a checkpoint, even if its remaining contents are
-/// consistent.
+/// The minimum number of batches that the table must have. A table with fewer has lost a checkpoint, even if
+/// its remaining contents are consistent.
 ///
-/// Written after the checkpoint is on disk, so it is never ahead of the table. The file is not synced: after a power loss its count
-/// may be lower, and then detects fewer losses.
+/// Written after the checkpoint is on disk, so it is never ahead of the table. The file is not synced: after
+/// a power loss its count may be lower, and then detects fewer losses.
 #[derive(Debug)]
 pub(crate) struct CheckpointCount {
     file: File,
@@ -45,7 +45,8 @@ impl CheckpointCount {
             .open(directory.join(CHECKPOINT_COUNT_FILE))?;
         let mut bytes = [0; BYTES];
         file.read_exact_at(&mut bytes, 0)?;
-        // The count is overwritten in place within one sector, so a crash cannot tear it, and a checksum mismatch means damage.
+        // The count is overwritten in place within one sector, so a crash cannot tear it, and a checksum
+        // mismatch means damage.
         let (batches, check) = (
             u128::from_le_bytes(bytes) as u64,
             (u128::from_le_bytes(bytes) >> 64) as u64,

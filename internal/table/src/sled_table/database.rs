@@ -7,9 +7,9 @@ use crate::sled_table::call::catch;
 use crate::sled_table::handle::SledHandle;
 use crate::sled_table::watchdog::watch;
 
-/// One lock for all tables in the process: each batch holds it for writing, and each flush for reading. It makes batches wait here instead
-/// of on sled's global lock, where a waiting batch would block further flushes. That includes the second flush with which
-/// [`SledHandle::wake`] wakes a flush that hangs.
+/// One lock for all tables in the process: each batch holds it for writing, and each flush for reading. It
+/// makes batches wait here instead of on sled's global lock, where a waiting batch would block further
+/// flushes. That includes the second flush with which [`SledHandle::wake`] wakes a flush that hangs.
 static BATCH_LOCK: RwLock<()> = RwLock::new(());
 
 /// The handle is `None` only during the drop.

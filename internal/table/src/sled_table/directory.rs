@@ -20,8 +20,8 @@ const NEW_MARKER_FILE: &str = "table.marker.new";
 /// The suffix of a directory that was set aside, before its number.
 const ASIDE: &str = ".damaged-";
 
-/// Timeout for sled's own lock. After this process has closed a table, sled's threads hold the lock for some milliseconds. If it is held
-/// for longer, the table counts as in use.
+/// Timeout for sled's own lock. After this process has closed a table, sled's threads hold the lock for some
+/// milliseconds. If it is held for longer, the table counts as in use.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_POLL: Duration = Duration::from_millis(2);
 
@@ -115,7 +115,8 @@ impl Directory {
             ParsedMarker::OtherFormat(format) => format!("table of another version ({format})"),
             ParsedMarker::Unreadable if names.is_empty() => return Ok(Contents::Empty),
             ParsedMarker::Unreadable => {
-                // Refuses foreign files, so that a mistyped path cannot cause a home directory to be set aside.
+                // Refuses foreign files, so that a mistyped path cannot cause a home directory to be set
+                // aside.
                 if let Some(entry) = names.into_iter().find(|name| !belongs_to_a_table(name)) {
                     return Err(TableError::NotATable {
                         directory: self.path.clone(),
@@ -133,8 +134,9 @@ impl Directory {
         })
     }
 
-    /// Waits until the threads of an earlier owner release sled's own lock. A timeout means that another program, which ignores our lock
-    /// file, has the table open. The table must then be neither opened nor moved.
+    /// Waits until the threads of an earlier owner release sled's own lock. A timeout means that another
+    /// program, which ignores our lock file, has the table open. The table must then be neither opened nor
+    /// moved.
     pub(crate) fn await_release(&self) -> Result<(), TableError> {
         let path = self.path.join(DATABASE_FILE);
         let file = match File::open(&path) {
@@ -163,8 +165,8 @@ impl Directory {
         }
     }
 
-    /// Removes incomplete snapshots, because sled would treat them as complete, and refuse to open the database. Everything in them is
-    /// also in the database file.
+    /// Removes incomplete snapshots, because sled would treat them as complete, and refuse to open the
+    /// database. Everything in them is also in the database file.
     pub(crate) fn remove_half_written_snapshots(&self) -> Result<(), TableError> {
         let names = names(&self.path).map_err(|error| TableError::open("list", &self.path, error))?;
         for name in names
@@ -178,7 +180,8 @@ impl Directory {
         Ok(())
     }
 
-    /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites the rest of the log.
+    /// Reads every file to its end: sled treats a read error as the end of its log, and overwrites the rest
+    /// of the log.
     ///
     /// The data stays in the page cache if it fits, so sled rarely has to read it from the disk again.
     pub(crate) fn check_readable(&self) -> Result<(), TableError> {
@@ -243,7 +246,8 @@ impl Directory {
         create_durably(&self.path)
     }
 
-    /// Syncs every file and directory of the table, because sled omits some of these syncs when it creates or recovers a database.
+    /// Syncs every file and directory of the table, because sled omits some of these syncs when it creates or
+    /// recovers a database.
     pub(crate) fn sync_everything(&self) -> Result<(), TableError> {
         let tree = self.tree()?;
         tree.files
@@ -291,8 +295,8 @@ impl Directory {
 
 impl Drop for Directory {
     fn drop(&mut self) {
-        // Unlocked explicitly: a child process that is being spawned inherits a copy of the handle, which would hold the lock until the
-        // child's `exec`.
+        // Unlocked explicitly: a child process that is being spawned inherits a copy of the handle, which
+        // would hold the lock until the child's `exec`.
         let _ = self.lock.unlock();
     }
 }

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Forces an eviction whenever this many bytes of pages may have been loaded.
 const EVICT_AFTER_BYTES: usize = 256 * 1024;
 
-/// The number of accesses that make sled check the size of a cache shard: sled checks at the first access after each group of 64.
+/// The number of accesses that make sled check the size of a cache shard: sled checks at the first access
+/// after each group of 64.
 const ACCESSES: usize = 65;
 
 /// The maximum number of entries in a leaf, which sled loads as a whole.
@@ -13,9 +14,10 @@ const ENTRIES: usize = 16;
 
 /// Makes sled evict pages before they exceed the configured size of its cache.
 ///
-/// sled divides its cache into 256 shards, and evicts from a shard only after 64 accesses to it. Each access may have loaded a page, so
-/// 16,384 pages may be in memory, even with a small cache: a gigabyte with values of 4 KiB. So whenever 256 KiB may have been loaded, one
-/// key is read repeatedly until its shard evicts. With small values the cost is negligible.
+/// sled divides its cache into 256 shards, and evicts from a shard only after 64 accesses to it. Each access
+/// may have loaded a page, so 16,384 pages may be in memory, even with a small cache: a gigabyte with values
+/// of 4 KiB. So whenever 256 KiB may have been loaded, one key is read repeatedly until its shard evicts.
+/// With small values the cost is negligible.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
     loaded_bytes: AtomicUsize,
@@ -27,8 +29,8 @@ impl Eviction {
         self.count(database, key, (key.len() + bytes) * ENTRIES)
     }
 
-    /// To be called for each entry of a scan, with the size of its value. A scan reads all entries of a page, so
-    /// each counts once.
+    /// To be called for each entry of a scan, with the size of its value. A scan reads all entries of a page,
+    /// so each counts once.
     pub(crate) fn after_scan(&self, database: &sled::Db, key: &[u8], bytes: usize) -> sled::Result<()> {
         self.count(database, key, key.len() + bytes)
     }

@@ -31,7 +31,8 @@ impl SledHandle {
         self.config.global_error().err()
     }
 
-    /// Wakes a flush that hangs after an error: a second flush finds the error immediately, and notifies all waiting flushes.
+    /// Wakes a flush that hangs after an error: a second flush finds the error immediately, and notifies all
+    /// waiting flushes.
     pub(crate) fn wake(self) {
         // Both flushes return the error, and the caller of the first flush reports it.
         drop(catch(move || self.database.flush()));

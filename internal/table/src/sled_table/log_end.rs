@@ -6,28 +6,30 @@ use std::os::unix::fs::FileExt;
 
 use crate::Batch;
 
-/// The size of a segment of sled's log. sled writes whole pages: leaves and index pages. It splits a page at the next access after the
-/// page has exceeded 16 values or 256 keys. Pages larger than a quarter of a segment go to files that it never syncs. With this size, the
-/// largest page and the largest batch that the limits allow fit into the log.
+/// The size of a segment of sled's log. sled writes whole pages: leaves and index pages. It splits a page at
+/// the next access after the page has exceeded 16 values or 256 keys. Pages larger than a quarter of a
+/// segment go to files that it never syncs. With this size, the largest page and the largest batch that the
+/// limits allow fit into the log.
 pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 
-/// Bytes by which the log may grow between two checks. The value is less than a segment, so that no segment is missed. It is large enough
-/// for many small batches, because each check makes sled write its buffers.
+/// Bytes by which the log may grow between two checks. The value is less than a segment, so that no segment
+/// is missed. It is large enough for many small batches, because each check makes sled write its buffers.
 const CHECK_BYTES: usize = SEGMENT_BYTES / 2;
 
 /// The overhead of a change in the log, in bytes.
 const CHANGE_BYTES: usize = 64;
 
-/// Write amplification: the average number of entries that sled writes for each change. It exceeds one because sled also rewrites whole
-/// pages, and relocates pages to reclaim segments.
+/// Write amplification: the average number of entries that sled writes for each change. It exceeds one
+/// because sled also rewrites whole pages, and relocates pages to reclaim segments.
 const ENTRIES: usize = 4;
 
 /// Tracks the last segment of sled's log, so that the table writes a checkpoint for each segment.
 ///
-/// sled treats all of its writes as durable: the header of each segment declares the earlier segments durable, and sled reuses segments
-/// whose pages it has written elsewhere. If a power loss then destroys a segment on which others depend, sled recovers only the state that
-/// it had when it was last opened. One checkpoint for each segment is enough: after a checkpoint in segment n, sled does not depend on
-/// unsynced data until it has filled segment n + 1.
+/// sled treats all of its writes as durable: the header of each segment declares the earlier segments
+/// durable, and sled reuses segments whose pages it has written elsewhere. If a power loss then destroys a
+/// segment on which others depend, sled recovers only the state that it had when it was last opened. One
+/// checkpoint for each segment is enough: after a checkpoint in segment n, sled does not depend on unsynced
+/// data until it has filled segment n + 1.
 #[derive(Debug)]
 pub(crate) struct LogEnd {
     segment: u64,
@@ -47,7 +49,8 @@ impl LogEnd {
         })
     }
 
-    /// Adds the next batch to the estimated growth. True if [`has_moved`](Self::has_moved) has to be called before the batch is applied.
+    /// Adds the next batch to the estimated growth. True if [`has_moved`](Self::has_moved) has to be called
+    /// before the batch is applied.
     pub(crate) fn is_due(&mut self, batch: &Batch) -> bool {
         let values = batch.changes().filter_map(|(_, value)| value);
         self.largest = values.map(<[u8]>::len).fold(self.largest, usize::max);
@@ -59,8 +62,8 @@ impl LogEnd {
         due
     }
 
-    /// Whether the log has reached another segment since the last check. Call sled's `flush` first, because the file lacks the data in
-    /// sled's buffers.
+    /// Whether the log has reached another segment since the last check. Call sled's `flush` first, because
+    /// the file lacks the data in sled's buffers.
     pub(crate) fn has_moved(&mut self, file: &File) -> io::Result<bool> {
         let before = std::mem::replace(&mut self.segment, last_segment(file)?);
         Ok(self.segment != before)

@@ -1,13 +1,13 @@
 //! The marker file, which makes a directory a complete table.
 
-/// The format version of a table's directory. Increment it with each change that older builds cannot read, such as another layout, sled
-/// version or segment size.
+/// The format version of a table's directory. Increment it with each change that older builds cannot read,
+/// such as another layout, sled version or segment size.
 const FORMAT: u32 = 1;
 
 const TITLE: &str = "unanimo table, format ";
 
-/// The content of the marker file: the name of the table, and whether the owner still has to rebuild the contents of a damaged
-/// predecessor.
+/// The content of the marker file: the name of the table, and whether the owner still has to rebuild the
+/// contents of a damaged predecessor.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Marker {
     pub(crate) name: String,

@@ -41,8 +41,8 @@ pub struct SledTable {
     file: File,
     /// Serialises `apply`.
     applying: Mutex<LogEnd>,
-    /// The digest of everything that is visible. Held for writing while a batch becomes visible, and for reading by `scan`, because sled's
-    /// own scans can see half a batch.
+    /// The digest of everything that is visible. Held for writing while a batch becomes visible, and for
+    /// reading by `scan`, because sled's own scans can see half a batch.
     digest: RwLock<Digest>,
     /// Serialises checkpoints.
     checkpoint_count: Mutex<CheckpointCount>,
@@ -57,27 +57,30 @@ pub struct SledTable {
 pub struct OpenedTable {
     /// Ready for use; lacks the former contents if they were set aside.
     pub table: SledTable,
-    /// The path of the former contents, if they were damaged. The table does not have them: the caller must either rebuild the table from
-    /// another source, and then call [`SledTable::rebuilt`], or refuse to start. Until that call every opening returns the path again,
-    /// and the table may have the partial contents of an interrupted rebuild.
+    /// The path of the former contents, if they were damaged. The table does not have them: the caller must
+    /// either rebuild the table from another source, and then call [`SledTable::rebuilt`], or refuse to
+    /// start. Until that call every opening returns the path again, and the table may have the partial
+    /// contents of an interrupted rebuild.
     pub set_aside: Option<PathBuf>,
 }
 
 impl SledTable {
-    /// Opens the table in this directory, or creates it. First reads all files, so that a disk read error fails the opening before
-    /// anything is changed. Then verifies every entry with the digest, which takes one to two seconds for a million small entries.
+    /// Opens the table in this directory, or creates it. First reads all files, so that a disk read error
+    /// fails the opening before anything is changed. Then verifies every entry with the digest, which takes
+    /// one to two seconds for a million small entries.
     ///
-    /// If sled or the verification finds damage, the table is renamed to `<directory>.damaged-<n>` and replaced by an empty one; see
-    /// [`OpenedTable::set_aside`]. The same applies to a directory whose creation was not completed. sled overwrites data that it cannot
-    /// read, so a directory that was set aside may not show the original damage.
+    /// If sled or the verification finds damage, the table is renamed to `<directory>.damaged-<n>` and
+    /// replaced by an empty one; see [`OpenedTable::set_aside`]. The same applies to a directory whose
+    /// creation was not completed. sled overwrites data that it cannot read, so a directory that was set
+    /// aside may not show the original damage.
     ///
     /// The lock file `<directory>.lock` is created beside the directory, and is never removed.
     ///
     /// # Errors
     ///
     /// [`TableError::Locked`], [`TableError::OtherTable`] and [`TableError::NotATable`] leave the directory
-    /// unchanged. After [`TableError::Open`], for example because the disk cannot read a file, the contents are still in the directory,
-    /// or were set aside.
+    /// unchanged. After [`TableError::Open`], for example because the disk cannot read a file, the contents
+    /// are still in the directory, or were set aside.
     pub fn open(directory: impl AsRef<Path>, options: SledOptions) -> Result<OpenedTable, TableError> {
         assert!(
             !options.name.contains('\n'),
@@ -122,8 +125,8 @@ impl SledTable {
         })
     }
 
-    /// Ends a rebuild. Call it after restoring all data that was set aside. Writes a checkpoint; later openings return no path in
-    /// [`OpenedTable::set_aside`].
+    /// Ends a rebuild. Call it after restoring all data that was set aside. Writes a checkpoint; later
+    /// openings return no path in [`OpenedTable::set_aside`].
     ///
     /// # Errors
     ///
@@ -208,8 +211,8 @@ impl Table for SledTable {
                 );
                 self.eviction
                     .after_read(database, &key, old_bytes.max(new_bytes))?;
-                // Skips changes without effect, because sled would write them. They occur, for example, when an owner removes a key that
-                // does not exist.
+                // Skips changes without effect, because sled would write them. They occur, for example, when
+                // an owner removes a key that does not exist.
                 if old.as_deref() == value.as_deref() {
                     continue;
                 }
@@ -294,8 +297,8 @@ mod tests {
 
     use super::*;
 
-    /// Opens a table that was just closed. Retries, because sled's threads from the previous opening hold the lock until their writes
-    /// finish, which may take long if the disk stalls.
+    /// Opens a table that was just closed. Retries, because sled's threads from the previous opening hold the
+    /// lock until their writes finish, which may take long if the disk stalls.
     fn open(directory: &Path) -> OpenedTable {
         let options = SledOptions {
             name: "test",

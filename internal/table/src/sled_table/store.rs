@@ -18,9 +18,9 @@ pub(crate) const DIGEST_KEY: &[u8] = b"";
 /// An open and verified database.
 pub(crate) struct Store {
     pub(crate) database: Database,
-    /// A handle of the database file for `sync_data`: sled's `flush` calls `sync_file_range`, which neither flushes the drive's cache nor
-    /// writes the file's size. The handle stays open as long as the database, because the kernel reports a failed write-back only to
-    /// handles that were open when it occurred.
+    /// A handle of the database file for `sync_data`: sled's `flush` calls `sync_file_range`, which neither
+    /// flushes the drive's cache nor writes the file's size. The handle stays open as long as the database,
+    /// because the kernel reports a failed write-back only to handles that were open when it occurred.
     pub(crate) file: File,
     pub(crate) digest: Digest,
     pub(crate) checkpoint_count: CheckpointCount,
@@ -62,8 +62,8 @@ impl Store {
         })
     }
 
-    /// Opens a database and verifies all of its entries. It may be damaged even if sled opens it without an error or a panic: sled drops
-    /// unreadable data at the end of its log, and does not check older pages.
+    /// Opens a database and verifies all of its entries. It may be damaged even if sled opens it without an
+    /// error or a panic: sled drops unreadable data at the end of its log, and does not check older pages.
     pub(crate) fn open(directory: &Directory, options: &SledOptions) -> Result<Self, OpenFailure> {
         let mut checkpoint_count =
             CheckpointCount::open(directory.path()).map_err(|error| classify_io_error(directory, &error))?;
@@ -104,8 +104,9 @@ fn config(directory: &Directory, options: &SledOptions) -> sled::Config {
         .path(directory.path())
         .cache_capacity(options.cache_bytes.max(SledOptions::MIN_CACHE_BYTES))
         .segment_size(SEGMENT_BYTES)
-        // No periodic flush: checkpoints make changes durable, and writes also trigger the clean-up of half-empty segments. In addition, if
-        // a sync failed on sled's flush thread, sled would log the error but not return it.
+        // No periodic flush: checkpoints make changes durable, and writes also trigger the clean-up of
+        // half-empty segments. In addition, if a sync failed on sled's flush thread, sled would log the error
+        // but not return it.
         .flush_every_ms(None)
 }
 
@@ -143,7 +144,8 @@ fn read_everything(database: &Database) -> sled::Result<StoredContents> {
     Ok(found)
 }
 
-/// Compares the contents with their digest and with the last checkpoint. Returns the digest, or a description of the damage.
+/// Compares the contents with their digest and with the last checkpoint. Returns the digest, or a description
+/// of the damage.
 fn compare(found: &StoredContents, checkpoint_count: &CheckpointCount) -> Result<Digest, String> {
     let Some(digest) = found.stored else {
         return Err("the digest of its contents is missing".to_owned());
@@ -164,9 +166,9 @@ fn compare(found: &StoredContents, checkpoint_count: &CheckpointCount) -> Result
     Ok(digest)
 }
 
-/// Decides whether an error means that the contents are damaged. Other errors of the operating system, such as missing permissions, space
-/// or file descriptors, or a broken device, must not set the table aside. When sled reads damaged data, its errors have one of the kinds
-/// below.
+/// Decides whether an error means that the contents are damaged. Other errors of the operating system, such
+/// as missing permissions, space or file descriptors, or a broken device, must not set the table aside. When
+/// sled reads damaged data, its errors have one of the kinds below.
 fn classify_io_error(directory: &Directory, error: &io::Error) -> OpenFailure {
     let text = error.to_string();
     if text.contains("could not acquire lock") {

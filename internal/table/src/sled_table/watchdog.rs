@@ -1,9 +1,9 @@
 //! Ends the process if a batch or a flush hangs in sled.
 //!
-//! sled writes its buffers in the background. If such a write fails while a flush waits for it, sled stores the error, but may not wake
-//! the flush, which then blocks every table of the process. So the watchdog wakes a flush that still waits after an error, and the flush
-//! returns the error. If a call cannot be woken, such as a batch inside sled or a flush whose thread has panicked, the watchdog ends the
-//! process (R10).
+//! sled writes its buffers in the background. If such a write fails while a flush waits for it, sled stores
+//! the error, but may not wake the flush, which then blocks every table of the process. So the watchdog wakes
+//! a flush that still waits after an error, and the flush returns the error. If a call cannot be woken, such
+//! as a batch inside sled or a flush whose thread has panicked, the watchdog ends the process (R10).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use crate::sled_table::handle::SledHandle;
 
-/// The time limit of a call. It is long because disks of virtual machines stall for tens of seconds and recover, and a large batch
-/// takes minutes on a slow disk.
+/// The time limit of a call. It is long because disks of virtual machines stall for tens of seconds and
+/// recover, and a large batch takes minutes on a slow disk.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// The time limit of a call after sled has stored an error. Until then the watchdog tries to wake the call.
@@ -23,7 +23,8 @@ const LIMIT_AFTER_ERROR: Duration = Duration::from_secs(10);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The running batches and flushes of all tables. The list is global because sled has one thread pool and one lock for the process.
+/// The running batches and flushes of all tables. The list is global because sled has one thread pool and one
+/// lock for the process.
 static CALLS: Mutex<Calls> = Mutex::new(Calls {
     next: 0,
     pending: BTreeMap::new(),
@@ -94,7 +95,8 @@ fn run() {
     }
 }
 
-/// Wakes a hanging flush with a second flush. Uses a separate thread, because a batch may block the second flush.
+/// Wakes a hanging flush with a second flush. Uses a separate thread, because a batch may block the second
+/// flush.
 fn wake(database: SledHandle) {
     let thread = thread::Builder::new().name("table-wake".to_owned());
     if let Err(error) = thread.spawn(move || database.wake()) {
@@ -112,8 +114,8 @@ struct OverdueCall {
 }
 
 impl Calls {
-    /// Returns the databases that have failed while a call waits, so that the caller wakes them. Returns an error if a call has exceeded
-    /// its limit.
+    /// Returns the databases that have failed while a call waits, so that the caller wakes them. Returns an
+    /// error if a call has exceeded its limit.
     fn check_pending(&mut self, now: Instant) -> Result<Vec<SledHandle>, OverdueCall> {
         let mut failed = Vec::new();
         for call in self.pending.values_mut() {

@@ -1,4 +1,5 @@
-//! The background task that writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base table.
+//! The background task that writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base
+//! table.
 
 use std::fmt;
 use std::io;
@@ -10,15 +11,17 @@ use std::time::{Duration, Instant};
 use crate::TableError;
 use crate::write_back::state::{WriteBack, WriterAccess};
 
-/// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be written.
+/// Maximum interval between write-backs. Most short-lived values are overwritten within it, and need not be
+/// written.
 const WRITE_BACK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long written-back changes may wait for a checkpoint. The interval is long because the syncs of checkpoints compete with those of the
-/// owner's log. After a crash the owner replays the changes since the last checkpoint, which takes much less time than the original work.
+/// How long written-back changes may wait for a checkpoint. The interval is long because the syncs of
+/// checkpoints compete with those of the owner's log. After a crash the owner replays the changes since the
+/// last checkpoint, which takes much less time than the original work.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base table, on a separate thread ([`spawn`](Self::spawn)) or
-/// step by step in a simulation. Ends when the table is dropped or has failed.
+/// Writes the changes of a [`WriteBackTable`](crate::WriteBackTable) to its base table, on a separate thread
+/// ([`spawn`](Self::spawn)) or step by step in a simulation. Ends when the table is dropped or has failed.
 pub struct BackgroundWriter {
     access: WriterAccess,
     woken: Receiver<()>,
@@ -45,8 +48,8 @@ impl BackgroundWriter {
         Self { access, woken }
     }
 
-    /// Runs the writer on a separate thread. It writes back large memtables immediately and others every half second, and writes a
-    /// checkpoint every five seconds, if anything has changed.
+    /// Runs the writer on a separate thread. It writes back large memtables immediately and others every half
+    /// second, and writes a checkpoint every five seconds, if anything has changed.
     ///
     /// # Errors
     ///

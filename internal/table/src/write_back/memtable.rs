@@ -58,7 +58,8 @@ impl Memtable {
         changes.map(|(key, value)| (key.as_slice(), value.as_deref()))
     }
 
-    /// The changes in this range, in key order, with at most `limit` values. Removals do not count towards the limit.
+    /// The changes in this range, in key order, with at most `limit` values. Removals do not count towards
+    /// the limit.
     pub(crate) fn range(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Vec<Change> {
         let mut values = 0;
         let mut found = Vec::new();
@@ -87,8 +88,9 @@ impl Memtable {
     }
 }
 
-/// A Bloom filter with one hash function. Each transaction looks up keys that do not exist, and a search in the map takes thirty times as
-/// long as the filter. With a few thousand keys, nine out of ten bits are unset.
+/// A Bloom filter with one hash function. Each transaction looks up keys that do not exist, and a search in
+/// the map takes thirty times as long as the filter. With a few thousand keys, nine out of ten bits are
+/// unset.
 #[derive(Debug)]
 struct KeyFilter(Box<[u64; Self::WORDS]>);
 
@@ -106,7 +108,8 @@ impl KeyFilter {
         self.0[word] & bit != 0
     }
 
-    /// Hashes the last eight bytes of the key. Keys differ most there, because transaction ids end in random bytes.
+    /// Hashes the last eight bytes of the key. Keys differ most there, because transaction ids end in random
+    /// bytes.
     fn slot(key: &[u8]) -> (usize, u64) {
         let mut last = [0; 8];
         let count = key.len().min(last.len());

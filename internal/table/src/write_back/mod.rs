@@ -14,20 +14,22 @@ use crate::write_back::background_writer::BackgroundWriter;
 use crate::write_back::state::{WriteBack, WriterAccess};
 use crate::{Batch, Entry, MAX_BATCH_BYTES, Table, TableError};
 
-/// The size at which a memtable is written back immediately: half of its limit, so that callers rarely wait for space.
+/// The size at which a memtable is written back immediately: half of its limit, so that callers rarely wait
+/// for space.
 const WRITE_BACK_BYTES: usize = MAX_BATCH_BYTES / 2;
 
-/// A write-back cache in front of a base table: changes are made in memory, and written to the base table in the
-/// background. Changes, and reads of recent values, do not wait for the disk, and a value that is soon overwritten is never
-/// written at all.
+/// A write-back cache in front of a base table: changes are made in memory, and written to the base table in
+/// the background. Changes, and reads of recent values, do not wait for the disk, and a value that is soon
+/// overwritten is never written at all.
 ///
-/// Consecutive batches are merged into a *memtable*, which is applied to the base table as one batch. So a crash loses the latest batches,
-/// which were only in memory, but never splits a batch. This meets the contract of `Table`. Memory is limited to two memtables of
-/// [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES), the batch that is made from one of them, and a read cache of 4 MiB. If the memtables are
-/// full, callers wait.
+/// Consecutive batches are merged into a *memtable*, which is applied to the base table as one batch. So a
+/// crash loses the latest batches, which were only in memory, but never splits a batch. This meets the
+/// contract of `Table`. Memory is limited to two memtables of [`MAX_BATCH_BYTES`](crate::MAX_BATCH_BYTES),
+/// the batch that is made from one of them, and a read cache of 4 MiB. If the memtables are full, callers
+/// wait.
 ///
-/// The [`BackgroundWriter`] writes back memtables that are large or old. Without the writer this happens only when the memtable is full,
-/// at a [`checkpoint`](Table::checkpoint), and when the table is dropped.
+/// The [`BackgroundWriter`] writes back memtables that are large or old. Without the writer this happens only
+/// when the memtable is full, at a [`checkpoint`](Table::checkpoint), and when the table is dropped.
 ///
 /// After the first error of the base table every call returns that error (R10), even for keys in memory.
 pub struct WriteBackTable {
@@ -38,7 +40,8 @@ pub struct WriteBackTable {
 }
 
 impl WriteBackTable {
-    /// A table with the contents of `base`, and its writer. After this call only the new table may change `base`.
+    /// A table with the contents of `base`, and its writer. After this call only the new table may change
+    /// `base`.
     pub fn new(base: Arc<dyn Table>) -> (Self, BackgroundWriter) {
         let write_back = Arc::new(WriteBack::new(base));
         let access = Arc::new(Mutex::new(Arc::downgrade(&write_back)));
@@ -81,8 +84,8 @@ impl Table for WriteBackTable {
 impl Drop for WriteBackTable {
     fn drop(&mut self) {
         *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Weak::new();
-        // This last write-back is not needed for durability, but shortens the replay at the next start. If the table had already failed,
-        // that error was reported, and another message would distract from it.
+        // This last write-back is not needed for durability, but shortens the replay at the next start. If
+        // the table had already failed, that error was reported, and another message would distract from it.
         let had_failed = self.write_back.has_failed();
         if let Err(error) = self.write_back.write_back()
             && !had_failed

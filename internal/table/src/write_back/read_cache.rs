@@ -1,11 +1,13 @@
-//! The read cache of a [`WriteBackTable`](crate::WriteBackTable): values of the base table, and ranges where it has no keys.
+//! The read cache of a [`WriteBackTable`](crate::WriteBackTable): values of the base table, and ranges where
+//! it has no keys.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::Entry;
 use crate::write_back::memtable::Memtable;
 
-/// Maximum bytes of the cached values, with their keys and [`ENTRY_OVERHEAD_BYTES`]: enough for tens of thousands of small values.
+/// Maximum bytes of the cached values, with their keys and [`ENTRY_OVERHEAD_BYTES`]: enough for tens of
+/// thousands of small values.
 const MEMORY_BYTES: usize = 4 * 1024 * 1024;
 
 /// The largest value that is cached.
@@ -18,20 +20,21 @@ type Values = HashMap<Vec<u8>, Vec<u8>>;
 
 /// Serves frequent reads without the base table.
 ///
-/// Some keys are read for every transaction and rarely change, so their values are cached. In addition, each new transaction looks up a
-/// key that does not exist. These keys increase with time, so nearly all of them are in one gap, after the last existing key.
+/// Some keys are read for every transaction and rarely change, so their values are cached. In addition, each
+/// new transaction looks up a key that does not exist. These keys increase with time, so nearly all of them
+/// are in one gap, after the last existing key.
 #[derive(Debug, Default)]
 pub(crate) struct ReadCache {
     values: Values,
     /// The memory that `values` uses.
     bytes: usize,
-    /// For each first byte of a key, the highest known gap: a key range without entries. Owners distinguish kinds of keys by their first
-    /// byte, and each kind needs its own gap.
+    /// For each first byte of a key, the highest known gap: a key range without entries. Owners distinguish
+    /// kinds of keys by their first byte, and each kind needs its own gap.
     gaps: BTreeMap<u8, Gap>,
 }
 
-/// A range without entries: from one key (inclusive) until another (exclusive), or to the last key with the same
-/// first byte if `None`.
+/// A range without entries: from one key (inclusive) until another (exclusive), or to the last key with the
+/// same first byte if `None`.
 #[derive(Debug)]
 struct Gap {
     from: Vec<u8>,
@@ -62,8 +65,8 @@ impl ReadCache {
         self.values.get(key).map(|value| Some(value.as_slice()))
     }
 
-    /// Caches that `next` is the first entry at or after `key`. Returns the evicted values, so that the caller
-    /// frees them outside its lock: there may be tens of thousands.
+    /// Caches that `next` is the first entry at or after `key`. Returns the evicted values, so that the
+    /// caller frees them outside its lock: there may be tens of thousands.
     #[must_use]
     pub(crate) fn insert(&mut self, key: &[u8], next: Option<Entry>) -> Values {
         let Some(kind) = key.first() else {

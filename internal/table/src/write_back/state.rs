@@ -1,8 +1,9 @@
 //! The memtables of a [`WriteBackTable`](crate::WriteBackTable), and the write-back to its base table.
 //!
-//! Changes are merged into the active memtable. A write-back makes it immutable and applies it to the base table as one batch. The
-//! immutable memtable serves reads until the next write-back, because the acknowledgements of a transaction read the same keys soon after
-//! its decision. Other keys are read from the read cache, or from the base table.
+//! Changes are merged into the active memtable. A write-back makes it immutable and applies it to the base
+//! table as one batch. The immutable memtable serves reads until the next write-back, because the
+//! acknowledgements of a transaction read the same keys soon after its decision. Other keys are read from the
+//! read cache, or from the base table.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
@@ -10,15 +11,15 @@ use crate::write_back::memtable::{Change, Memtable};
 use crate::write_back::read_cache::ReadCache;
 use crate::{Batch, Entry, MAX_BATCH_BYTES, Table, TableError};
 
-/// The writer's reference to the table. The writer holds the mutex during a write-back, and dropping the table clears the reference. So
-/// when the drop returns, the writer holds no reference to the base table.
+/// The writer's reference to the table. The writer holds the mutex during a write-back, and dropping the
+/// table clears the reference. So when the drop returns, the writer holds no reference to the base table.
 pub(crate) type WriterAccess = Arc<Mutex<Weak<WriteBack>>>;
 
 pub(crate) struct WriteBack {
     base: Arc<dyn Table>,
     memory: RwLock<Memory>,
-    /// Held for writing during a write-back, so that memtables are applied in order, and for reading by scans, which would
-    /// otherwise combine an old memtable with a newer base table.
+    /// Held for writing during a write-back, so that memtables are applied in order, and for reading by
+    /// scans, which would otherwise combine an old memtable with a newer base table.
     writing_back: RwLock<()>,
     failure: OnceLock<TableError>,
 }
@@ -56,14 +57,16 @@ impl WriteBack {
         self.get_from_base(key, written_back)
     }
 
-    /// Merges the batch into the active memtable, and returns the memtable's size. Blocks for a write-back if the memtable is full.
+    /// Merges the batch into the active memtable, and returns the memtable's size. Blocks for a write-back if
+    /// the memtable is full.
     pub(crate) fn apply(&self, batch: Batch) -> Result<usize, TableError> {
         let bytes = batch.bytes();
         loop {
             {
                 let mut memory = self.write();
                 self.check()?;
-                // An empty memtable accepts any batch, because a single batch of a `PackedTable` may exceed the limit.
+                // An empty memtable accepts any batch, because a single batch of a `PackedTable` may exceed
+                // the limit.
                 if memory.active.is_empty() || memory.active.bytes() + bytes <= MAX_BATCH_BYTES {
                     memory.active.merge(batch);
                     return Ok(memory.active.bytes());
@@ -79,7 +82,8 @@ impl WriteBack {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, TableError> {
-        // Held until the end of the scan, so that no write-back changes the base table after the memtable was read.
+        // Held until the end of the scan, so that no write-back changes the base table after the memtable was
+        // read.
         let _unchanged = self.writing_back.read().unwrap_or_else(PoisonError::into_inner);
         let changes = {
             let memory = self.read();
@@ -95,8 +99,8 @@ impl WriteBack {
         Ok(merge(entries, changes, limit))
     }
 
-    /// Applies the active memtable to the base table, and returns the number of its keys. Waits for a write-back that is
-    /// already running.
+    /// Applies the active memtable to the base table, and returns the number of its keys. Waits for a
+    /// write-back that is already running.
     pub(crate) fn write_back(&self) -> Result<usize, TableError> {
         let _writing = self.writing_back.write().unwrap_or_else(PoisonError::into_inner);
         let memtable = {
@@ -134,7 +138,8 @@ impl WriteBack {
         self.read().active.len()
     }
 
-    /// Reads a key from the base table. `written_back` is the number of write-backs at the time of the cache miss.
+    /// Reads a key from the base table. `written_back` is the number of write-backs at the time of the cache
+    /// miss.
     fn get_from_base(&self, key: &[u8], written_back: u64) -> Result<Option<Vec<u8>>, TableError> {
         // A scan costs as little as a read, and for a missing key it also finds the gap around it.
         let next = self.record_failure(self.base.scan(key, None, 1))?.pop();
@@ -143,8 +148,8 @@ impl WriteBack {
             .filter(|(found, _)| found == key)
             .map(|(_, value)| value.clone());
         let mut memory = self.write();
-        // A write-back during this read may have changed the key. In that case the value that was read may be stale, and must not be
-        // cached, because the write-back has already updated the cache.
+        // A write-back during this read may have changed the key. In that case the value that was read may be
+        // stale, and must not be cached, because the write-back has already updated the cache.
         let evicted = (memory.written_back == written_back).then(|| memory.cache.insert(key, next));
         drop(memory);
         drop(evicted);
@@ -179,14 +184,16 @@ impl WriteBack {
 }
 
 impl Memory {
-    /// The value of a key, or `Some(None)` if it has none. `None` on a miss, which requires a read of the base table.
+    /// The value of a key, or `Some(None)` if it has none. `None` on a miss, which requires a read of the
+    /// base table.
     fn find(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         let found = self.active.find(key).or_else(|| self.immutable.find(key));
         found.or_else(|| self.cache.find(key))
     }
 }
 
-/// Applies `changes` to `entries`, and returns the first `limit` resulting entries. Both inputs must be sorted.
+/// Applies `changes` to `entries`, and returns the first `limit` resulting entries. Both inputs must be
+/// sorted.
 fn merge(entries: Vec<Entry>, changes: Vec<Change>, limit: usize) -> Vec<Entry> {
     let mut merged = Vec::with_capacity(limit.min(entries.len() + changes.len()));
     let mut entries = entries.into_iter().peekable();

@@ -20,7 +20,8 @@ fn a_sled_table_conforms() {
 
 #[test]
 fn a_write_back_table_conforms() {
-    // The first table has no background writer, the second has the normal one, and the third writes back continuously.
+    // The first table has no background writer, the second has the normal one, and the third writes back
+    // continuously.
     conformance(&|| Arc::new(WriteBackTable::new(Arc::new(MemoryTable::new())).0));
     conformance_on_disk(&|base| {
         let (table, writer) = WriteBackTable::new(Arc::new(base));

@@ -1,4 +1,5 @@
-//! Disk errors that sled does not return from the call that caused them: those of its background threads, and those of its drop.
+//! Disk errors that sled does not return from the call that caused them: those of its background threads, and
+//! those of its drop.
 //!
 //! Needs `strace`, and fails without it.
 
@@ -57,7 +58,8 @@ fn open_returns_the_error_of_any_fsync() {
     assert!(failures.count() > 2);
 }
 
-/// Runs a test of this module in a child process, injects the fault into a system call, and returns the child's result.
+/// Runs a test of this module in a child process, injects the fault into a system call, and returns the
+/// child's result.
 fn run_child(test: &str, call: &str, fault: &str) -> String {
     let parent = tempfile::tempdir().unwrap();
     let output = Command::new("strace")

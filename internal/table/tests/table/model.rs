@@ -18,7 +18,8 @@ enum Step {
 }
 
 fn key() -> impl Strategy<Value = Vec<u8>> {
-    // A small set of keys, so that changes often affect the same one. Some share long prefixes, which sled stores only once.
+    // A small set of keys, so that changes often affect the same one. Some share long prefixes, which sled
+    // stores only once.
     prop_oneof![
         prop::collection::vec(0..3_u8, 1..4),
         (0..4_u8, 0..3_u8).prop_map(|(one, other)| [vec![7; 20], vec![one, other]].concat()),
@@ -92,8 +93,8 @@ fn compare(table: &dyn Table, model: &mut Model, step: &Step) -> Result<(), Test
     Ok(())
 }
 
-/// Executes a step, other than a restart, on the table and the model, and compares the results. Keeps every state since the last
-/// checkpoint, beginning with the checkpointed state.
+/// Executes a step, other than a restart, on the table and the model, and compares the results. Keeps every
+/// state since the last checkpoint, beginning with the checkpointed state.
 fn compare_and_keep(
     table: &dyn Table,
     model: &mut Model,

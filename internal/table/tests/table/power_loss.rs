@@ -35,7 +35,8 @@ impl Disk {
     }
 
     fn mount(image: PathBuf) -> Self {
-        // Postpones ext4's periodic commit, which by default makes the lengths of files durable every five seconds.
+        // Postpones ext4's periodic commit, which by default makes the lengths of files durable every five
+        // seconds.
         let options = "loop,commit=3600";
         let mounted = MountedDisk::new(&["-t", "ext4", "-o", options, image.to_str().unwrap()]);
         Self { image, mounted }
@@ -89,7 +90,8 @@ const LOADS: [Load; 4] = [
 
 const LAST: &[u8] = b"last";
 
-/// Without a checkpoint for each segment the table would be damaged, because sled reuses space as if all its writes were durable.
+/// Without a checkpoint for each segment the table would be damaged, because sled reuses space as if all its
+/// writes were durable.
 #[test]
 fn a_checkpoint_survives_a_power_loss_many_segments_later() {
     for load in LOADS {

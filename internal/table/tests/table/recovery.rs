@@ -16,8 +16,8 @@ fn no_side_files_at_the_limits() {
     let directory = parent.path().join("table");
     let table = open(&directory).table;
     let mut model = Model::new();
-    // Creates the largest possible leaves and index pages: long values, and long keys that differ in their first bytes, so that they
-    // share no prefix. The second round changes all of them.
+    // Creates the largest possible leaves and index pages: long values, and long keys that differ in their
+    // first bytes, so that they share no prefix. The second round changes all of them.
     for round in 0..2_u8 {
         for number in 0..600_u32 {
             let mut key = number.wrapping_mul(0x9E37_79B1).to_be_bytes().to_vec();
@@ -161,8 +161,8 @@ fn a_damaged_table_is_reported_until_it_is_rebuilt() {
     assert_eq!(open(&directory).set_aside, aside(2), "damaged-1 still exists");
 }
 
-/// Opens the sled database of a closed table. sled's threads from the previous opening may hold the lock for a moment, and so may
-/// a child process that inherited the handle.
+/// Opens the sled database of a closed table. sled's threads from the previous opening may hold the lock for
+/// a moment, and so may a child process that inherited the handle.
 fn open_database(directory: &Path) -> sled::Db {
     let config = sled::Config::new().path(directory).segment_size(8 * 1024 * 1024);
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -180,7 +180,8 @@ fn open_database(directory: &Path) -> sled::Db {
 
 #[test]
 fn a_change_that_bypasses_the_digest_is_damage() {
-    // Simulates a lost page write: sled finds an older version of the page, and all of its checksums are valid.
+    // Simulates a lost page write: sled finds an older version of the page, and all of its checksums are
+    // valid.
     type InjectedDamage = fn(&sled::Db);
     let corruptions: [InjectedDamage; 4] = [
         |database| drop(database.remove("b").unwrap()),
@@ -262,12 +263,13 @@ fn create_churned_table(directory: &Path) -> Model {
     model
 }
 
-/// Damages copies of a closed table, and checks that each is either set aside or has exactly its former contents. Returns how many copies
-/// were set aside, and how many were intact.
+/// Damages copies of a closed table, and checks that each is either set aside or has exactly its former
+/// contents. Returns how many copies were set aside, and how many were intact.
 fn damage(file: &str, cases: usize, corrupt: impl Fn(&File, u64, usize)) -> (usize, usize) {
     let parent = tempfile::tempdir().unwrap();
-    // sled writes a snapshot at each opening. It reads data older than the snapshot only on demand. Newer data is the end of the log, where
-    // sled silently drops unreadable data. So the test damages a table with a snapshot, and one without.
+    // sled writes a snapshot at each opening. It reads data older than the snapshot only on demand. Newer
+    // data is the end of the log, where sled silently drops unreadable data. So the test damages a table with
+    // a snapshot, and one without.
     let young = parent.path().join("young");
     let model = create_churned_table(&young);
     let old = parent.path().join("old");

@@ -180,7 +180,8 @@ fn readers_see_whole_batches_during_write_backs() {
                     continue;
                 };
                 let last = u32::from_be_bytes(last.try_into().unwrap());
-                // Also reads missing keys, so that the cache records them as absent while another thread inserts them.
+                // Also reads missing keys, so that the cache records them as absent while another thread
+                // inserts them.
                 let next = [b"d", (last + 3).to_be_bytes().as_slice()].concat();
                 table.get(&next).unwrap();
                 let now = table.get(b"z").unwrap().unwrap();

@@ -1,5 +1,5 @@
-//! V11: money is neither created nor destroyed. Every committed read of all accounts has the opening total, and no account is below its
-//! floor.
+//! V11: money is neither created nor destroyed. Every committed read of all accounts has the opening total,
+//! and no account is below its floor.
 
 use std::collections::{BTreeMap, BTreeSet};
 

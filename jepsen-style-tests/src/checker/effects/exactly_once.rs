@@ -1,4 +1,5 @@
-//! V10: a committed transaction is applied once at each member, as requested; any other transaction has no effect.
+//! V10: a committed transaction is applied once at each member, as requested; any other transaction has no
+//! effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +9,9 @@ use crate::checker::{Case, Checker, Findings, needs};
 use crate::evidence::EffectEvidence;
 use crate::history::{Kind, Step, Tx};
 
-/// Checks effects against requests. An effect under an id that is not in the history is a violation, unless an unanswered request accounts
-/// for it. One idempotency key accounts for at most one such id within its retention.
+/// Checks effects against requests. An effect under an id that is not in the history is a violation, unless
+/// an unanswered request accounts for it. One idempotency key accounts for at most one such id within its
+/// retention.
 pub(crate) struct ExactlyOnce;
 
 impl Checker for ExactlyOnce {
@@ -119,7 +121,8 @@ fn judge(
     findings.violate(kind, what, line);
 }
 
-/// Checks that a request of the transaction contains this effect. Skips transactions that are not in the history.
+/// Checks that a request of the transaction contains this effect. Skips transactions that are not in the
+/// history.
 fn check_effect_was_requested(
     name: &str,
     effect: &EffectEvidence,

@@ -1,4 +1,5 @@
-//! V16, V17: a finished transaction stays finished. A late or duplicate message creates no prepared branch, lock or effect.
+//! V16, V17: a finished transaction stays finished. A late or duplicate message creates no prepared branch,
+//! lock or effect.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +126,8 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
     let another = delivery == DeliveryKind::WithAnotherRequest;
     Some(match (answers.method.as_str(), ended, &answers.answer) {
         (_, KnownOutcome::Open, _) => ReplyClass::Same,
-        // If a crash has lost the tombstone (R4), the participant prepares the branch again, and its next inquiry ends the branch.
+        // If a crash has lost the tombstone (R4), the participant prepares the branch again, and its next
+        // inquiry ends the branch.
         ("Prepare", KnownOutcome::Aborted, Yes) if delivery == DeliveryKind::AfterRestart => {
             ReplyClass::NewPromise
         }
@@ -144,8 +146,8 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         ("Submit" | "CommitTransaction" | "Inquire", _, Committed) if another => {
             ReplyClass::Violation("another_request_committed")
         }
-        // A request that does not own the id can never commit. `Aborted` is also harmless for an expired commit: all members have
-        // acknowledged it, so none is in doubt.
+        // A request that does not own the id can never commit. `Aborted` is also harmless for an expired
+        // commit: all members have acknowledged it, so none is in doubt.
         ("Inquire", _, Aborted) if another || forgotten => ReplyClass::Same,
         (_, KnownOutcome::Committed, Aborted) => ReplyClass::Violation("outcome_changed"),
         (_, KnownOutcome::Aborted, Committed) => ReplyClass::Violation("outcome_changed"),

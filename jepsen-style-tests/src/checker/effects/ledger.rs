@@ -1,5 +1,5 @@
-//! V12: each cell equals the sum of the transactions that its participant has applied. This check also finds two errors that cancel out in
-//! the total.
+//! V12: each cell equals the sum of the transactions that its participant has applied. This check also finds
+//! two errors that cancel out in the total.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,8 @@ fn replay(participant: &ParticipantEvidence) -> BTreeMap<&str, ExpectedCell> {
                 Action::Append(value) => {
                     *cells.entry(&step.cell).or_default().1.entry(value).or_default() += times;
                 }
-                // A read changes no value. The store creates the cell if it is missing, so `check` accepts empty cells without effects.
+                // A read changes no value. The store creates the cell if it is missing, so `check` accepts
+                // empty cells without effects.
                 Action::Read { .. } => {}
             }
         }

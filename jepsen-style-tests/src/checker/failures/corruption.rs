@@ -1,5 +1,5 @@
-//! V24: damaged files are never used silently. The process refuses to start and names the file, or serves correct data, which the other
-//! checkers verify.
+//! V24: damaged files are never used silently. The process refuses to start and names the file, or serves
+//! correct data, which the other checkers verify.
 
 use crate::checker::quiet::damages;
 use crate::checker::{Case, Checker, Findings};

@@ -1,5 +1,5 @@
-//! V7, V8: a process exits after a failed write or sync, because the state of its disk is unknown (R10). Its acknowledged state is intact
-//! after the restart, which the other checkers verify.
+//! V7, V8: a process exits after a failed write or sync, because the state of its disk is unknown (R10). Its
+//! acknowledged state is intact after the restart, which the other checkers verify.
 
 use crate::checker::quiet::fails_calls;
 use crate::checker::{Case, Checker, Findings};

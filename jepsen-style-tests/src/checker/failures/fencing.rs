@@ -1,5 +1,6 @@
-//! V25, R11: each start of a participant has a higher generation, and a start with a stale data folder is refused. A message meant for
-//! another process or another cluster is refused as `WrongTarget` or `WrongCluster`.
+//! V25, R11: each start of a participant has a higher generation, and a start with a stale data folder is
+//! refused. A message meant for another process or another cluster is refused as `WrongTarget` or
+//! `WrongCluster`.
 
 use unanimo_proto::ErrorReason;
 
@@ -9,8 +10,8 @@ use crate::checker::{Case, Checker, Findings, needs};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::Response;
 
-/// Of invariant V20, this checker covers only the participants' generations. Other checkers detect the actions of a deposed leader:
-/// `agreement` finds a second decision, and `panics` finds a protocol violation.
+/// Of invariant V20, this checker covers only the participants' generations. Other checkers detect the
+/// actions of a deposed leader: `agreement` finds a second decision, and `panics` finds a protocol violation.
 pub(crate) struct Fencing;
 
 impl Checker for Fencing {
@@ -69,7 +70,8 @@ fn judge(answers: &LateAnswers) -> Option<ReplyClass> {
         (refused @ Reaction::Refused(_), Some(reason)) if refused.is_refused_as(reason) => {
             ReplyClass::Refused
         }
-        // The process is refusing all calls, so its refusal does not show whether it recognised this message as misdirected.
+        // The process is refusing all calls, so its refusal does not show whether it recognised this message
+        // as misdirected.
         (Reaction::Refused(other), Some(_)) if concerns_all_callers(other) => ReplyClass::NoReply,
         (Reaction::Refused(_), Some(_)) => ReplyClass::Violation("stranger_not_recognised"),
         (Reaction::Nothing(_), _) => ReplyClass::NoReply,

@@ -1,5 +1,5 @@
-//! V7: databases lose no promise. If an administrator rolls back a prepared transaction by hand, the participant reports the loss and does
-//! not acknowledge the commit.
+//! V7: databases lose no promise. If an administrator rolls back a prepared transaction by hand, the
+//! participant reports the loss and does not acknowledge the commit.
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,8 @@ use crate::cluster::Layout;
 use crate::evidence::LogLine;
 use crate::nemesis::{EXPECTED_PANIC, InjectedFault};
 
-/// Grace period after a message fault. Refusals are still expected during it, because the senders of delayed messages retry.
+/// Grace period after a message fault. Refusals are still expected during it, because the senders of delayed
+/// messages retry.
 const LATE_MS: u64 = 5_000;
 
 pub(crate) struct PanicFreedom;
@@ -55,7 +56,8 @@ impl Checker for PanicFreedom {
                 false => findings.violate("alarm", format!("{}: {}", alarm.member, alarm.line), None),
             }
         }
-        // The counter of refused messages has no timestamps, so any delay or replay in the run excuses all of them.
+        // The counter of refused messages has no timestamps, so any delay or replay in the run excuses all of
+        // them.
         if !case.faults.iter().any(delays_messages) {
             for (name, participant) in &evidence.participants {
                 if participant.refused_messages > 0 {
@@ -92,7 +94,8 @@ fn while_restored(case: &Case<'_>, line: &str) -> bool {
     restored.any(|fault| is_during(fault, began, at, 1))
 }
 
-/// Whether an alarm may have been logged during a fault that delayed or replayed messages, when refusals are expected.
+/// Whether an alarm may have been logged during a fault that delayed or replayed messages, when refusals are
+/// expected.
 fn while_delayed(case: &Case<'_>, alarm: &LogLine) -> bool {
     let mut delays = case.faults.iter().filter(|fault| delays_messages(fault));
     let changes_its_clock = |fault: &InjectedFault| {

@@ -1,5 +1,5 @@
-//! V7: despite all crashes and disk faults, a participant's final journal has a prepare record for every Yes that it sent, and a terminal
-//! record for every Commit that it acknowledged.
+//! V7: despite all crashes and disk faults, a participant's final journal has a prepare record for every Yes
+//! that it sent, and a terminal record for every Commit that it acknowledged.
 
 use crate::checker::{Case, Checker, Findings, needs};
 
@@ -27,7 +27,8 @@ impl Checker for Promises {
                 findings.violate("promise_lost", what, None);
             }
             findings.count("commits acknowledged", committed.len() as u64);
-            // Skips transactions without a prepare: a participant also acknowledges expired transactions below the watermark.
+            // Skips transactions without a prepare: a participant also acknowledges expired transactions
+            // below the watermark.
             let prepared = committed.iter().filter(|tx| found.promised.contains_key(tx));
             for tx in prepared.filter(|tx| !found.terminal.contains_key(tx)) {
                 let what =

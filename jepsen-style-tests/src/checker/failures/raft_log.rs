@@ -2,8 +2,9 @@
 
 use crate::checker::{Case, Checker, Findings, needs};
 
-/// Checks that every node stored a term's vote before that term's entries, and voted at most once in each term. Entries of the same index
-/// and term are equal in all logs. Committed entries are the same everywhere, and were not truncated as far as the logs show.
+/// Checks that every node stored a term's vote before that term's entries, and voted at most once in each
+/// term. Entries of the same index and term are equal in all logs. Committed entries are the same everywhere,
+/// and were not truncated as far as the logs show.
 pub(crate) struct RaftLog;
 
 impl Checker for RaftLog {

@@ -1,4 +1,5 @@
-//! V27, V28: transactions commit while one coordinator node is unavailable, and soon after every fault has ended.
+//! V27, V28: transactions commit while one coordinator node is unavailable, and soon after every fault has
+//! ended.
 
 use std::collections::BTreeSet;
 
@@ -8,25 +9,31 @@ use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind};
 use crate::nemesis::InjectedFault;
 
-/// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster. A run does not
-/// start the next fault until a transaction has committed or the wait for a commit has timed out.
+/// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster.
+/// A run does not start the next fault until a transaction has committed or the wait for a commit has timed
+/// out.
 ///
-/// While one node is unavailable, at most 1% of the operations may have an unknown outcome (checked if there are at least 100), and at most
-/// a quarter of the clients may hang. A client hangs if its operation has been unanswered for 2 s when the fault ends.
+/// While one node is unavailable, at most 1% of the operations may have an unknown outcome (checked if there
+/// are at least 100), and at most a quarter of the clients may hang. A client hangs if its operation has been
+/// unanswered for 2 s when the fault ends.
 ///
-/// Not covered: a few hanging clients, and clients that wait for a store's lock, which a branch in doubt may hold (`in-doubt` bounds that
-/// time). Even if lock conflicts abort all operations, that is not an outage, because the cluster still decides.
+/// Not covered: a few hanging clients, and clients that wait for a store's lock, which a branch in doubt may
+/// hold (`in-doubt` bounds that time). Even if lock conflicts abort all operations, that is not an outage,
+/// because the cluster still decides.
 pub(crate) struct Availability;
 
-/// Grace period after the loss of a node: an election takes about a second, and then clients have to find the new leader.
+/// Grace period after the loss of a node: an election takes about a second, and then clients have to find the
+/// new leader.
 const ELECTION_MS: u64 = 3_000;
 /// Progress during a fault is checked only if the fault lasts at least this long beyond `ELECTION_MS`.
 const MIN_INTERVAL_MS: u64 = 1_500;
-/// An operation that is unanswered for this long counts as hanging. After the election, operations rarely take 1 s, even on a busy machine.
+/// An operation that is unanswered for this long counts as hanging. After the election, operations rarely
+/// take 1 s, even on a busy machine.
 const HANG_MS: u64 = 2_000;
 /// At most one client in this many may hang.
 const CLIENTS_PER_HANGING_CLIENT: u64 = 4;
-/// Maximum time from the end of a fault to the next commit. A branch in doubt inquires at least every few seconds.
+/// Maximum time from the end of a fault to the next commit. A branch in doubt inquires at least every few
+/// seconds.
 const RECOVERY_MS: u64 = 10_000;
 /// Additional time if processes have to restart, which takes seconds on a busy machine.
 const START_MS: u64 = 5_000;
@@ -83,8 +90,9 @@ fn affects_one_node(fault: &InjectedFault) -> bool {
         )
 }
 
-/// Whether a client was refused because of a lock in this interval. Such a refusal shows that the cluster still decides, even if nothing
-/// commits because branches that the node's failure left in doubt hold all locks.
+/// Whether a client was refused because of a lock in this interval. Such a refusal shows that the cluster
+/// still decides, even if nothing commits because branches that the node's failure left in doubt hold all
+/// locks.
 fn refused_for_locks(case: &Case<'_>, (from, until): (u64, u64)) -> bool {
     case.history.operations().into_iter().any(|(invoked, completed)| {
         let answered = completed.is_some_and(|completed| {
@@ -136,7 +144,8 @@ fn check_progress(fault: &InjectedFault, case: &Case<'_>, commits: &[u64], findi
     findings.count("operations with one node down", asked);
     findings.count("of them unknown", unknown);
     findings.count("clients that hang with one node down", hanging.len() as u64);
-    // Counts only unknown outcomes as an outage: failed operations are refusals with a reason, mostly by stores.
+    // Counts only unknown outcomes as an outage: failed operations are refusals with a reason, mostly by
+    // stores.
     if asked >= 100 && unknown * 100 > asked {
         let what = format!(
             "{}: {unknown} of {asked} operations had an unknown outcome during the fault, excluding its first 3 s",
@@ -327,7 +336,8 @@ mod tests {
         let mut run = SyntheticRun::new();
         add_commits(&mut run, 0..10);
         add_commits(&mut run, 200..210);
-        // Killed at 1 s, restarted at 3 s; the harness saw a healthy cluster at 19.9 s, with a commit right after.
+        // Killed at 1 s, restarted at 3 s; the harness saw a healthy cluster at 19.9 s, with a commit right
+        // after.
         run.fault("kill-all", 1_000, 19_900, Some("killed"));
         run.assert(&Availability, &[]);
         run.faults[0].healed_ns = Some(3_000 * MS);

@@ -6,20 +6,22 @@ use crate::cluster::Layout;
 use crate::evidence::ParticipantEvidence;
 use crate::nemesis::InjectedFault;
 
-/// Time in doubt is the interval from the prepare to the first decision received, by the participant's clock. Faults excuse some of that
-/// time, which then does not count against the bound:
+/// Time in doubt is the interval from the prepare to the first decision received, by the participant's clock.
+/// Faults excuse some of that time, which then does not count against the bound:
 ///
-/// - While a member of the transaction is disturbed, or the nodes have no quorum, no decision can be expected. The same holds during faults
-///   that may affect any process: network faults, message faults, and faults whose description names no process.
-/// - If a node is down while a quorum remains, only the time of one election is excused, however long the node is down. A node that is slow
-///   or lacks resources may remain the leader, so the whole duration of such a fault is excused.
+/// - While a member of the transaction is disturbed, or the nodes have no quorum, no decision can be
+///   expected. The same holds during faults that may affect any process: network faults, message faults, and
+///   faults whose description names no process.
+/// - If a node is down while a quorum remains, only the time of one election is excused, however long the
+///   node is down. A node that is slow or lacks resources may remain the leader, so the whole duration of
+///   such a fault is excused.
 /// - Faults of participants that are not members of the transaction excuse nothing.
 ///
 /// The times of participants whose wall clock was changed are not checked.
 pub(crate) struct InDoubtTime;
 
-/// The longest time in doubt without a fault. An election takes about a second, and a participant retries its inquiry at least
-/// every few seconds.
+/// The longest time in doubt without a fault. An election takes about a second, and a participant retries its
+/// inquiry at least every few seconds.
 pub(crate) const BOUND_MS: u64 = 10_000;
 /// Grace period after a fault, beyond `BOUND_MS`, in which processes reconnect.
 const SETTLE_MS: u64 = 1_000;
@@ -43,7 +45,8 @@ const PROCESS_FAULTS: [&str; 15] = [
     "wiped",
     "restore",
 ];
-/// Words in the names of faults that stop a process. If that process is the leader, the other nodes elect a new one.
+/// Words in the names of faults that stop a process. If that process is the leader, the other nodes elect a
+/// new one.
 const STOPPING_FAULTS: [&str; 10] = [
     "kill",
     "pause",

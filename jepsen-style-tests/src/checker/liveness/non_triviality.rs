@@ -1,5 +1,5 @@
-//! V4: transactions commit unless a fault or a store's own rules prevent it. Without this check, a system that aborts everything would
-//! pass as safe.
+//! V4: transactions commit unless a fault or a store's own rules prevent it. Without this check, a system
+//! that aborts everything would pass as safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,17 +9,18 @@ use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Step};
 use crate::store::{INSUFFICIENT_BALANCE, LOCKED};
 
-/// Covers operations that started and completed without a fault. Excluded are refusals by a store's own rules, requested
-/// aborts, retries, and operations cancelled by their client, whose error contains `went away`. Retries under an idempotency key do count,
-/// because they all receive the same outcome. A key is excluded only if it was used for two different requests, during a fault, or by a
-/// cancelled operation.
+/// Covers operations that started and completed without a fault. Excluded are refusals by a store's own
+/// rules, requested aborts, retries, and operations cancelled by their client, whose error contains `went
+/// away`. Retries under an idempotency key do count, because they all receive the same outcome. A key is
+/// excluded only if it was used for two different requests, during a fault, or by a cancelled operation.
 pub(crate) struct NonTriviality;
 
 /// Grace period after a fault.
 const SETTLE_MS: u64 = 2_000;
 /// At most one operation in this many may fail.
 const OPERATIONS_PER_ALLOWED_FAILURE: u64 = 1000;
-/// Given at least this many undisturbed operations, one has to commit, even if the stores had valid reasons for every refusal.
+/// Given at least this many undisturbed operations, one has to commit, even if the stores had valid reasons
+/// for every refusal.
 const MIN_SAMPLE: u64 = 20;
 
 enum AttemptResult {

@@ -1,4 +1,5 @@
-//! Invariants V1 and V2: clients and processes agree on the decision of every transaction, and the decision never changes.
+//! Invariants V1 and V2: clients and processes agree on the decision of every transaction, and the decision
+//! never changes.
 
 use std::collections::BTreeMap;
 
@@ -51,8 +52,8 @@ impl Checker for Agreement {
     }
 }
 
-/// Checks that the journals agree on transactions whose ids are not in the history. An id is missing if its transaction was submitted under
-/// an idempotency key and never answered.
+/// Checks that the journals agree on transactions whose ids are not in the history. An id is missing if its
+/// transaction was submitted under an idempotency key and never answered.
 fn compare_journals(
     journals: &[(String, &ParticipantEvidence)],
     transactions: &Transactions<'_>,

@@ -1,5 +1,5 @@
-//! V6, V8: despite all kills and power losses of the run, every node keeps each outcome reported to a client for the whole retention,
-//! and each reported commit is in the journal of every member.
+//! V6, V8: despite all kills and power losses of the run, every node keeps each outcome reported to a client
+//! for the whole retention, and each reported commit is in the journal of every member.
 
 use crate::checker::transactions::{DecisionKind, Transactions, decision_of};
 use crate::checker::{Case, Checker, Findings, expiry, needs};

@@ -6,8 +6,8 @@ use crate::checker::transactions::{DecisionKind, ObservationSource, Transaction,
 use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Tx};
 
-/// Compares the answers that clients received with the effects in the stores. It therefore finds lost data even if nodes and journals agree
-/// with the answers.
+/// Compares the answers that clients received with the effects in the stores. It therefore finds lost data
+/// even if nodes and journals agree with the answers.
 pub(crate) struct HonestUnknowns;
 
 impl Checker for HonestUnknowns {
@@ -57,7 +57,8 @@ impl Checker for HonestUnknowns {
                     }
                     (Kind::Fail, reported) => {
                         findings.count("reported failed", 1);
-                        // A retry may be refused while the transaction runs, so a refusal is conclusive only if there was no other call.
+                        // A retry may be refused while the transaction runs, so a refusal is conclusive only
+                        // if there was no other call.
                         let only = transaction.attempts.len() == 1;
                         if reported == Some(DecisionKind::Commit) || only && committed(transaction, effects) {
                             let what = format!(

@@ -1,5 +1,5 @@
-//! V19: requests with the same idempotency key or id and the same content are one transaction with one effect; a different request under
-//! the same key or id has no effect.
+//! V19: requests with the same idempotency key or id and the same content are one transaction with one
+//! effect; a different request under the same key or id has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,7 +78,8 @@ impl Checker for Keys {
     }
 }
 
-/// Groups a key's requests whose transaction id is known. A new group starts wherever the key may have expired since the previous id.
+/// Groups a key's requests whose transaction id is known. A new group starts wherever the key may have
+/// expired since the previous id.
 fn split_by_retention<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> Vec<Vec<Attempt<'a>>> {
     let mut reported: Vec<(Tx, Attempt<'a>)> = attempts
         .iter()
@@ -242,7 +243,8 @@ mod tests {
         let again = run.begin(keyed(None, 5));
         run.complete_info(again);
         run.assert(&Keys, &[]);
-        // The effect of the retry is stored under the id that the retry had proposed, which only the participants have recorded.
+        // The effect of the retry is stored under the id that the retry had proposed, which only the
+        // participants have recorded.
         run.apply(tx(2), &transfer(5));
         run.assert(&Keys, &["effects_beside_the_key"]);
     }

@@ -4,9 +4,10 @@ use crate::checker::transactions::{Attempt, DecisionKind, Transaction, Transacti
 use crate::checker::{Case, Checker, Findings, expiry, needs};
 use crate::history::{Answer, Call, Tx};
 
-/// A write-once register can be checked in linear time. The first operation to complete with a decision fixes the register's value. Any
-/// other decision is a violation, and so is a query that starts after that completion and finds no decision. Operations with an unknown
-/// outcome may take effect at any time, or never.
+/// A write-once register can be checked in linear time. The first operation to complete with a decision fixes
+/// the register's value. Any other decision is a violation, and so is a query that starts after that
+/// completion and finds no decision. Operations with an unknown outcome may take effect at any time, or
+/// never.
 pub(crate) struct Register;
 
 impl Checker for Register {
@@ -36,7 +37,8 @@ impl Checker for Register {
     }
 }
 
-/// Checks one transaction. `all_ids_known` is true if every request in the history has a known transaction id.
+/// Checks one transaction. `all_ids_known` is true if every request in the history has a known transaction
+/// id.
 fn judge(
     tx: Tx,
     transaction: &Transaction<'_>,

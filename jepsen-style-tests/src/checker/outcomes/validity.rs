@@ -1,4 +1,5 @@
-//! V3: every member of a committed transaction had prepared it, for the same request and members, before the commit was reported.
+//! V3: every member of a committed transaction had prepared it, for the same request and members, before the
+//! commit was reported.
 
 use crate::checker::quiet::{MS, moves_clocks};
 use crate::checker::transactions::{DecisionKind, LikelyOutcome, Transaction, Transactions};

@@ -13,7 +13,8 @@ use crate::cluster::error::QueryError;
 
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long MariaDB may take to detach a prepared transaction from a connection that has already left the process list.
+/// How long MariaDB may take to detach a prepared transaction from a connection that has already left the
+/// process list.
 const DETACH_DELAY: Duration = Duration::from_millis(200);
 
 /// MariaDB's code for too many connections.
@@ -63,7 +64,8 @@ impl Database {
         }
     }
 
-    /// Occupies all free connections that the server grants to ordinary users, until the returned value is closed.
+    /// Occupies all free connections that the server grants to ordinary users, until the returned value is
+    /// closed.
     pub fn take_connections(&self) -> Result<ForeignConnections, DatabaseError> {
         let url = match &self.server {
             DatabaseServer::Postgres(server) => server.url("postgres").replacen("postgres@", "guest@", 1),
@@ -85,7 +87,8 @@ impl Database {
                     };
                     match self.query(&format!("rollback prepared '{gid}'")) {
                         Ok(_) => return Ok(true),
-                        // Retries until the deadline, because the rollback fails while the participant is committing the transaction.
+                        // Retries until the deadline, because the rollback fails while the participant is
+                        // committing the transaction.
                         Err(error) if Instant::now() > deadline => return Err(error),
                         Err(_) => {}
                     }
@@ -95,9 +98,11 @@ impl Database {
                 let Some(id) = self.xa_id(transaction)? else {
                     return Ok(false);
                 };
-                // While the connection that prepared the transaction is open, no other connection can roll it back.
+                // While the connection that prepared the transaction is open, no other connection can roll it
+                // back.
                 self.close_connections(deadline)?;
-                // The server detaches the transaction in two steps, and a rollback between them has no effect.
+                // The server detaches the transaction in two steps, and a rollback between them has no
+                // effect.
                 std::thread::sleep(DETACH_DELAY);
                 while let Err(error) = self.query(&format!("xa rollback {id}")) {
                     if self.xa_id(transaction)?.is_none() {
@@ -146,7 +151,8 @@ impl Database {
             .map(drop)
     }
 
-    /// Runs statements as the administrator, on a connection of their own, and returns the rows. At most one may be a query. Blocks.
+    /// Runs statements as the administrator, on a connection of their own, and returns the rows. At most one
+    /// may be a query. Blocks.
     pub fn query(&self, sql: &str) -> Result<Vec<Row>, DatabaseError> {
         match &self.server {
             DatabaseServer::Postgres(server) => run_blocking(query_postgres(&server.url("postgres"), sql)),
@@ -159,8 +165,8 @@ fn first_text(rows: &[Row], column: usize) -> Option<String> {
     rows.first()?.get(column)?.clone()
 }
 
-/// Runs a query on a thread of its own, because the calling thread may already be inside a tokio runtime. The thread inherits the network
-/// namespace.
+/// Runs a query on a thread of its own, because the calling thread may already be inside a tokio runtime. The
+/// thread inherits the network namespace.
 fn run_blocking(
     query: impl Future<Output = Result<Vec<Row>, QueryError>> + Send,
 ) -> Result<Vec<Row>, DatabaseError> {
@@ -195,7 +201,8 @@ async fn query_postgres(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
 async fn query_mariadb(url: &str, sql: &str) -> Result<Vec<Row>, QueryError> {
     let mut connection = loop {
         match Conn::from_url(url).await {
-            // Retries, because another client's login occupies the slot reserved for administrators until the server refuses it.
+            // Retries, because another client's login occupies the slot reserved for administrators until the
+            // server refuses it.
             Err(mysql_async::Error::Server(refused)) if refused.code == TOO_MANY_CONNECTIONS => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }

@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry delay after a refused connection.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Connections of other programs to a database server, up to the server's connection limit. Dropping this value closes them.
+/// Connections of other programs to a database server, up to the server's connection limit. Dropping this
+/// value closes them.
 #[derive(Debug)]
 pub struct ForeignConnections {
     close: oneshot::Sender<()>,
@@ -24,8 +25,8 @@ pub struct ForeignConnections {
 }
 
 impl ForeignConnections {
-    /// Starts a thread that keeps opening connections until `close` is called. The thread inherits the network namespace. Returns once the
-    /// server has refused a connection.
+    /// Starts a thread that keeps opening connections until `close` is called. The thread inherits the
+    /// network namespace. Returns once the server has refused a connection.
     pub(super) fn open(product: Product, url: String) -> std::io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -43,7 +44,8 @@ impl ForeignConnections {
                             Some(connection) => held.push(connection),
                             None => {
                                 refused += 1;
-                                // The send fails only after `open`, which waits for the first refusal, has returned.
+                                // The send fails only after `open`, which waits for the first refusal, has
+                                // returned.
                                 let _ = refuse.send(());
                                 tokio::time::sleep(RETRY_DELAY).await;
                             }

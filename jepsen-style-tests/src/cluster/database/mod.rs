@@ -16,7 +16,8 @@ use crate::store::database::{IN_FLIGHT, MARIADB, OWNER, POSTGRES};
 pub use administrator::Row;
 pub use foreign_connections::ForeignConnections;
 
-/// A server's connection limit. A participant may have two processes, each with up to 25 connections plus one for each status query.
+/// A server's connection limit. A participant may have two processes, each with up to 25 connections plus one
+/// for each status query.
 const CONNECTIONS: &str = "60";
 
 /// A database product.
@@ -28,7 +29,8 @@ pub enum Product {
     Mariadb,
 }
 
-/// The private database server of a participant. Dropping it kills the server and removes its data; a copy of its log stays.
+/// The private database server of a participant. Dropping it kills the server and removes its data; a copy of
+/// its log stays.
 // Field order is drop order: the server has to exit before its disk is unmounted.
 #[derive(Debug)]
 pub struct Database {
@@ -46,7 +48,8 @@ enum DatabaseServer {
 }
 
 impl Database {
-    /// Starts a server with the tables of a store: on this disk, or in a folder beside the data of the processes.
+    /// Starts a server with the tables of a store: on this disk, or in a folder beside the data of the
+    /// processes.
     fn start(product: Product, parent: &Path, name: &str, disk: Option<Disk>) -> Result<Self, DatabaseError> {
         let folder = match &disk {
             Some(disk) => disk.folder().join("server"),
@@ -137,7 +140,8 @@ impl Database {
         Ok(())
     }
 
-    /// Starts the server with its data, and waits until it accepts connections. If the server is still running, kills it first.
+    /// Starts the server with its data, and waits until it accepts connections. If the server is still
+    /// running, kills it first.
     pub fn restart(&mut self) -> Result<(), DatabaseError> {
         match &mut self.server {
             DatabaseServer::Postgres(server) => server.restart()?,
@@ -168,7 +172,8 @@ impl Database {
         }
     }
 
-    /// Creates the participant's next user. On PostgreSQL every user is a member of the role that owns the cells.
+    /// Creates the participant's next user. On PostgreSQL every user is a member of the role that owns the
+    /// cells.
     pub(super) fn add_user(&mut self) -> Result<(), DatabaseError> {
         self.user += 1;
         let user = self.user();

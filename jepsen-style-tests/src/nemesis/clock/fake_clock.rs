@@ -18,8 +18,8 @@ const FOLDERS: [&str; 6] = [
 /// The library's variant for multi-threaded programs.
 const LIBRARY: &str = "libfaketimeMT.so.1";
 
-/// Controls the wall clock of a process that runs under libfaketime, through a file. The process's monotonic clock is unchanged. Dropping
-/// this value removes the file and the library's shared memory.
+/// Controls the wall clock of a process that runs under libfaketime, through a file. The process's monotonic
+/// clock is unchanged. Dropping this value removes the file and the library's shared memory.
 #[derive(Debug)]
 pub(super) struct FakeClock {
     file: PathBuf,

@@ -1,5 +1,5 @@
-//! Kills some processes and restarts them with a shifted monotonic clock, as after a reboot of their machine. A second restart at the end
-//! removes the shift.
+//! Kills some processes and restarts them with a shifted monotonic clock, as after a reboot of their machine.
+//! A second restart at the end removes the shift.
 
 use std::fs;
 use std::process::Command;

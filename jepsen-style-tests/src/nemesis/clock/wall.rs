@@ -18,8 +18,9 @@ use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 /// Maximum attempts to read a process's clock. A slow reply bounds the offset too loosely to prove the fault.
 const READINGS: u32 = 100;
 
-/// Changes the wall clock of a process. The process runs under libfaketime during the fault, so it is restarted before and afterwards. If
-/// the fault targets the leader, leadership is transferred back to that node before its clock changes.
+/// Changes the wall clock of a process. The process runs under libfaketime during the fault, so it is
+/// restarted before and afterwards. If the fault targets the leader, leadership is transferred back to that
+/// node before its clock changes.
 pub(super) struct Clock {
     what: ClockFault,
     active: Option<WrongClock>,
@@ -190,7 +191,8 @@ impl ClockFault {
                     false => random.random_range(0.2..0.9),
                 };
                 clock.set(ClockSkew::Rate(rate)).map_err(unusable)?;
-                // The rate is off by at least a tenth, so even the shortest fault (1.5 s) accumulates more than this offset.
+                // The rate is off by at least a tenth, so even the shortest fault (1.5 s) accumulates more
+                // than this offset.
                 let min_skew_ms = if rate > 1.0 { 100 } else { -100 };
                 (
                     format!("its clock runs {rate:.2} times as fast"),
@@ -201,7 +203,8 @@ impl ClockFault {
     }
 }
 
-/// A random jump in milliseconds, on one of three scales: a call's duration, the clock skew tolerated in transaction ids, or hours.
+/// A random jump in milliseconds, on one of three scales: a call's duration, the clock skew tolerated in
+/// transaction ids, or hours.
 fn jump(random: &mut StdRng) -> i64 {
     let most = [5_000, 300_000, 12 * 3_600_000];
     let most = most.choose(random).copied().unwrap_or(5_000);

@@ -10,7 +10,8 @@ use rand::rngs::StdRng;
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, pick_member};
 use crate::cluster::{Cluster, ForeignConnections, Member};
 
-/// How many times the fault terminates the participant's connections, so that other programs take their slots.
+/// How many times the fault terminates the participant's connections, so that other programs take their
+/// slots.
 const ROUNDS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 

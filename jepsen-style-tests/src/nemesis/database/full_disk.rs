@@ -17,7 +17,8 @@ use crate::nemesis::disk::{failed, fill, no_disks, remove};
 
 /// Space for the server's log, which is the evidence and shares the disk.
 const LOG_RESERVE: u64 = 4 << 20;
-/// How long the disk stays full beyond the fault's duration if no write has failed. Servers allocate space in advance.
+/// How long the disk stays full beyond the fault's duration if no write has failed. Servers allocate space in
+/// advance.
 const FAILED_WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How PostgreSQL and MariaDB log `ENOSPC`.

@@ -1,5 +1,5 @@
-//! An administrator rolls back a prepared transaction while its Commit is in flight. The participant has to set the branch aside, and must
-//! not acknowledge before an operator has settled it.
+//! An administrator rolls back a prepared transaction while its Commit is in flight. The participant has to
+//! set the branch aside, and must not acknowledge before an operator has settled it.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 const CELL: &str = "by-hand";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Fault that rolls back the prepared branch of a committed transaction. It submits that transaction itself, on a cell that no other
-/// transaction uses, so the lost write has no further effect.
+/// Fault that rolls back the prepared branch of a committed transaction. It submits that transaction itself,
+/// on a cell that no other transaction uses, so the lost write has no further effect.
 #[derive(Default)]
 pub(super) struct ManualRollback {
     rolled_back: Option<(Member, Tx)>,
@@ -116,7 +116,8 @@ impl Fault for ManualRollback {
     }
 }
 
-/// The participants that keep each prepared branch as a prepared transaction in their database, where an administrator can roll it back.
+/// The participants that keep each prepared branch as a prepared transaction in their database, where an
+/// administrator can roll it back.
 fn preparing_participants(cluster: &Cluster) -> Vec<Member> {
     let prepares = |member: &Member| {
         let product = cluster.database(*member).map(Database::product);
@@ -145,7 +146,8 @@ async fn settle(
     Ok(settled)
 }
 
-/// Whether any process acknowledges the Commit, at the first attempt or at a retry after it has set the branch aside.
+/// Whether any process acknowledges the Commit, at the first attempt or at a retry after it has set the
+/// branch aside.
 async fn acknowledges_commit(
     cluster: &Cluster,
     member: Member,
@@ -163,8 +165,8 @@ async fn acknowledges_commit(
     Ok(false)
 }
 
-/// Repeats the Commit at each process of the participant. A process that has not set the branch aside learns from the shared journal that
-/// the branch is settled.
+/// Repeats the Commit at each process of the participant. A process that has not set the branch aside learns
+/// from the shared journal that the branch is settled.
 async fn repeat_commit(
     cluster: &Cluster,
     member: Member,
@@ -208,8 +210,8 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
     Ok((member.to_string().parse().map_err(to_nemesis_error)?, operation))
 }
 
-/// Submits a transaction whose only member is this participant. After the decision to commit, while the Commit message is held back, rolls
-/// the prepared branch back at the database server.
+/// Submits a transaction whose only member is this participant. After the decision to commit, while the
+/// Commit message is held back, rolls the prepared branch back at the database server.
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
     let name: ClusterId = CLUSTER.parse().map_err(to_nemesis_error)?;
     // The default answer would wait for the commit that this fault has to precede.
@@ -232,7 +234,8 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
             // Retries, because the database server may temporarily lack a resource.
             Decision::Abort(_) => continue,
         }
-        // Cuts the participant's network, because an inquiry could return the decision before the administrator's rollback.
+        // Cuts the participant's network, because an inquiry could return the decision before the
+        // administrator's rollback.
         cluster.network().set_all(Host::Member(member), Rule::cut());
         let is_lost = cluster.at_database(member, |database| {
             let is_lost = database.roll_back(transaction)?;

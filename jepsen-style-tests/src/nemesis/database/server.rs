@@ -111,7 +111,8 @@ fn process_of(cluster: &Cluster, member: Member) -> Option<u32> {
     cluster.database(member).and_then(Database::process)
 }
 
-/// The latest generation of a participant whose journal is in its database, as a count of starts. None for other participants.
+/// The latest generation of a participant whose journal is in its database, as a count of starts. None for
+/// other participants.
 fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, NemesisError> {
     if !cluster.has_shared_journal(member) {
         return Ok(None);
@@ -119,7 +120,8 @@ fn shared_generation(cluster: &Cluster, member: Member) -> Result<Option<u32>, N
     Ok(replies(cluster, member)?.starts.into_iter().max())
 }
 
-/// Each start of the server has to begin a new generation, or the cluster would not notice a restored copy (R11).
+/// Each start of the server has to begin a new generation, or the cluster would not notice a restored copy
+/// (R11).
 async fn wait_for_later_generation(
     cluster: &Cluster,
     member: Member,

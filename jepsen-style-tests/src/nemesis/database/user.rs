@@ -1,4 +1,5 @@
-//! Kills a participant and restarts it with another database user, which has to finish the prepared transactions of the previous user.
+//! Kills a participant and restarts it with another database user, which has to finish the prepared
+//! transactions of the previous user.
 
 use std::time::Duration;
 

@@ -26,8 +26,9 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    /// Damages one random file: first chooses a subfolder uniformly, then a file in it. Top-level files are chosen rarely, because they
-    /// store little more than a name. In preallocated files, the damage is within the written part.
+    /// Damages one random file: first chooses a subfolder uniformly, then a file in it. Top-level files are
+    /// chosen rarely, because they store little more than a name. In preallocated files, the damage is within
+    /// the written part.
     pub(super) fn inflict(folder: &Path, kind: DamageKind, random: &mut StdRng) -> io::Result<Self> {
         let mut files = by_folder(folder)?;
         if files.len() > 1 && !random.random_ratio(1, 20) {

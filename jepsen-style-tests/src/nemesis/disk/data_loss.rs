@@ -1,4 +1,5 @@
-//! Restarts a process with an empty data folder. The cluster has to refuse the process, because its prepares or votes are lost.
+//! Restarts a process with an empty data folder. The cluster has to refuse the process, because its prepares
+//! or votes are lost.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Damages a file of a process while it is down. The process may refuse to start and log the reason; the fault then restores the original
-//! files. Or the process may serve correct data, because it rebuilds the file or does not read it. If it reads the damaged part later, it
-//! may exit and log the reason then.
+//! Damages a file of a process while it is down. The process may refuse to start and log the reason; the
+//! fault then restores the original files. Or the process may serve correct data, because it rebuilds the
+//! file or does not read it. If it reads the damaged part later, it may exit and log the reason then.
 
 use std::time::Duration;
 
@@ -112,8 +112,8 @@ impl DamagedProcess {
                 "{member} served with {} damaged, and then exited: {why}",
                 self.damage.file.display()
             ))),
-            // The process found the damage after it had served. The original files are not restored, because they lack the branches that it
-            // has prepared since its start.
+            // The process found the damage after it had served. The original files are not restored, because
+            // they lack the branches that it has prepared since its start.
             StartOutcome::Refused {
                 why,
                 after_serving: true,

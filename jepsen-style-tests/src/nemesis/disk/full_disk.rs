@@ -1,4 +1,5 @@
-//! Fills the disk of a process temporarily. The process waits for space or exits; its acknowledged state must survive.
+//! Fills the disk of a process temporarily. The process waits for space or exits; its acknowledged state must
+//! survive.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};

@@ -1,7 +1,8 @@
 //! Disk faults: lost unsynced data, failed syncs, full disks, damaged files, and old copies.
 //!
-//! A process that finds unusable data has to log the reason and exit. The fault then restores the original files and restarts the process.
-//! A fault's evidence contains the process's [`Response`], and quotes each expected panic.
+//! A process that finds unusable data has to log the reason and exit. The fault then restores the original
+//! files and restarts the process. A fault's evidence contains the process's [`Response`], and quotes each
+//! expected panic.
 
 mod command;
 mod damage;
@@ -36,7 +37,8 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     faults
 }
 
-/// The reason why processes have no disks of their own. `None` if each process has one, as in runs with network namespaces.
+/// The reason why processes have no disks of their own. `None` if each process has one, as in runs with
+/// network namespaces.
 pub(super) fn no_disks() -> Option<String> {
     network::unavailable().or_else(disks_unavailable)
 }
@@ -63,8 +65,8 @@ async fn one_of(
     Ok((member, process_of(cluster, member)?))
 }
 
-/// Restarts killed processes, and waits for a healthy cluster. The process `allowed` may exit once because of the fault, even after a
-/// delay. Any other exit is an error.
+/// Restarts killed processes, and waits for a healthy cluster. The process `allowed` may exit once because of
+/// the fault, even after a delay. Any other exit is an error.
 async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Result<(), NemesisError> {
     let deadline = Instant::now() + HEALTHY_TIMEOUT;
     if let Some(allowed) = allowed {
@@ -84,8 +86,8 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
             cluster.start_process(member)?;
             cluster.note_healed();
         }
-        // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so repeated
-        // short calls could all time out while that index advances.
+        // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's
+        // current log index, so repeated short calls could all time out while that index advances.
         let left = deadline.saturating_duration_since(Instant::now());
         match cluster.wait_until_healthy(left).await {
             Ok(()) => return Ok(()),

@@ -1,5 +1,5 @@
-//! Replaces a process's data with a copy taken a few seconds earlier. The process has to refuse the copy, or the cluster has to refuse the
-//! process.
+//! Replaces a process's data with a copy taken a few seconds earlier. The process has to refuse the copy, or
+//! the cluster has to refuse the process.
 
 use std::io;
 use std::path::Path;
@@ -21,8 +21,9 @@ use crate::cluster::{Cluster, Member};
 use crate::evidence::{ParticipantEvidence, read_journal};
 use crate::network::{Host, Rule};
 
-/// Log messages of a process that refuses old data: its database is bound to another folder, the cluster knows a later generation, the
-/// data folder of a known process is empty, or a node's log contradicts its table.
+/// Log messages of a process that refuses old data: its database is bound to another folder, the cluster
+/// knows a later generation, the data folder of a known process is empty, or a node's log contradicts its
+/// table.
 const REFUSALS: [&str; 5] = [
     "the database belongs to another data folder",
     "runs from an old copy of its data",
@@ -35,10 +36,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Fault that restarts a process from a stale copy of its data, then restores the current data.
 ///
-/// For a participant, the whole data folder is replaced, which the cluster detects by its stale generation. For a coordinator node, only
-/// the Raft log is replaced, which the node detects because its table records a later term. (A consistent old copy of log and table cannot
-/// be detected; see `docs/durability.md`.) The node is isolated during the fault, so that an undetected copy causes no further violations.
-/// If the copy goes undetected, the fault itself reports [`Response::Accepted`].
+/// For a participant, the whole data folder is replaced, which the cluster detects by its stale generation.
+/// For a coordinator node, only the Raft log is replaced, which the node detects because its table records a
+/// later term. (A consistent old copy of log and table cannot be detected; see
+/// `docs/internals/durability.md`.) The node is isolated during the fault, so that an undetected copy causes
+/// no further violations. If the copy goes undetected, the fault itself reports [`Response::Accepted`].
 struct OldCopy {
     target: Target,
     taken: Option<NodeCopy>,
@@ -152,7 +154,8 @@ impl NodeCopy {
         Ok(Some(effect))
     }
 
-    /// Waits until a coordinator node can detect the copy, which needs later entries and a later term in its table.
+    /// Waits until a coordinator node can detect the copy, which needs later entries and a later term in its
+    /// table.
     async fn wait_for_progress(&self, cluster: &Cluster) -> Result<Progress, NemesisError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
@@ -165,7 +168,8 @@ impl NodeCopy {
         }
     }
 
-    /// Whether the table of a coordinator node is ahead of the copy. Otherwise the node cannot detect the copy.
+    /// Whether the table of a coordinator node is ahead of the copy. Otherwise the node cannot detect the
+    /// copy.
     fn is_outdated(&self, now: Progress) -> bool {
         now.term > self.at_copy.term && now.applied > self.at_copy.log
     }
@@ -217,9 +221,10 @@ fn is_refusal(why: &str) -> bool {
     REFUSALS.iter().any(|known| why.contains(known))
 }
 
-/// Looks for a prepare, or a commit without a prepare, that a participant has written since it started with an old or empty data folder.
-/// Either is a violation, because the cluster should have refused the participant. Outcomes of branches that were prepared in the old copy
-/// are allowed: a participant inquires about those branches at its start.
+/// Looks for a prepare, or a commit without a prepare, that a participant has written since it started with
+/// an old or empty data folder. Either is a violation, because the cluster should have refused the
+/// participant. Outcomes of branches that were prepared in the old copy are allowed: a participant inquires
+/// about those branches at its start.
 fn written_since(old: Option<&Path>, data: &Path) -> io::Result<Option<String>> {
     let (before, now) = (
         old.map_or(Ok(ParticipantEvidence::default()), journal),

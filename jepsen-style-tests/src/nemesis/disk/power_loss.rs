@@ -14,7 +14,8 @@ use super::shutdown::{self, shut_down};
 use super::{Fault, FaultEffect, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
 use crate::cluster::{Cluster, Disk, Member};
 
-/// Name of a canary file that is written without a sync between the kill and the power loss, so its content must be lost afterwards.
+/// Name of a canary file that is written without a sync between the kill and the power loss, so its content
+/// must be lost afterwards.
 const CANARY: &str = "not-synced";
 const CANARY_BYTES: usize = 10_000;
 
@@ -143,7 +144,8 @@ fn probe_write(folder: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Mounts the disks, starts all processes and waits for them. Returns for each disk whether its canary was lost.
+/// Mounts the disks, starts all processes and waits for them. Returns for each disk whether its canary was
+/// lost.
 async fn restore_power(cluster: &mut Cluster, members: &[Member]) -> Result<Vec<bool>, NemesisError> {
     let mut lost = Vec::new();
     for member in members {
@@ -160,7 +162,8 @@ fn remount(disk: &Disk) -> io::Result<bool> {
     }
     let canary = disk.folder().join(CANARY);
     match fs::read(&canary) {
-        // The file may exist, because its name can become durable along with other metadata. Its content must still be lost.
+        // The file may exist, because its name can become durable along with other metadata. Its content must
+        // still be lost.
         Ok(bytes) => {
             fs::remove_file(&canary)?;
             Ok(bytes != [0xA5; CANARY_BYTES])

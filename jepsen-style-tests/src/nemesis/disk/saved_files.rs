@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use super::command::run;
 use crate::cluster::{Cluster, Member};
 
-/// A copy of a process's folder, made while the process is down. Kept beside the data folder until it is dropped.
+/// A copy of a process's folder, made while the process is down. Kept beside the data folder until it is
+/// dropped.
 pub(super) struct FolderCopy {
     copy: TempDir,
     folder: PathBuf,
@@ -39,7 +40,8 @@ impl FolderCopy {
         self.copy.path()
     }
 
-    /// Replaces the folder's content with the copy, and syncs it, because the process had synced the original files.
+    /// Replaces the folder's content with the copy, and syncs it, because the process had synced the original
+    /// files.
     pub(super) async fn restore(&self) -> io::Result<()> {
         clear(&self.folder)?;
         // Not sparse, because the journal's preallocated space must remain writable when the disk is full.

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use super::command::{exists, run};
 
-/// Perl and Python scripts that call `FS_IOC_SHUTDOWN` without flushing the file system's journal. In Rust the call would need unsafe code,
-/// and most machines have one of these interpreters.
+/// Perl and Python scripts that call `FS_IOC_SHUTDOWN` without flushing the file system's journal. In Rust
+/// the call would need unsafe code, and most machines have one of these interpreters.
 const PROGRAMS: [(&str, &str, &str); 2] = [
     (
         "perl",
@@ -29,8 +29,8 @@ pub(super) fn unavailable() -> Option<String> {
     none.then(|| "shutting a file system down needs perl or python3, and neither is installed".to_owned())
 }
 
-/// Shuts a file system down as a power loss does: no further write reaches its disk, and unmounting drops the page cache.
-/// Returns the program that did it.
+/// Shuts a file system down as a power loss does: no further write reaches its disk, and unmounting drops the
+/// page cache. Returns the program that did it.
 pub(super) async fn shut_down(folder: &Path) -> io::Result<&'static str> {
     let mut failed = io::Error::other("no program can shut the file system down");
     for (program, option, code) in PROGRAMS {

@@ -12,7 +12,8 @@ use crate::cluster::{Cluster, ClusterError, Member};
 use crate::evidence::quote_log_line;
 use crate::nemesis::EXPECTED_PANIC;
 
-/// Timeout for a process to refuse its files, or to serve. Ample for a busy machine, because exceeding it fails the run.
+/// Timeout for a process to refuse its files, or to serve. Ample for a busy machine, because exceeding it
+/// fails the run.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 /// Prefix of the log line in which a process states why it exits.
 const REASON: &str = "jepsen-style-tests: ";
@@ -59,8 +60,9 @@ impl Start {
     pub(super) async fn outcome(&self, cluster: &mut Cluster) -> Result<StartOutcome, NemesisError> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            // Passes all the remaining time to one call. Each call waits for the followers to reach the leader's current log index, so
-            // repeated short calls could all time out while that index advances.
+            // Passes all the remaining time to one call. Each call waits for the followers to reach the
+            // leader's current log index, so repeated short calls could all time out while that index
+            // advances.
             let left = deadline.saturating_duration_since(Instant::now());
             let healthy = cluster.wait_until_healthy(left).await;
             // Checks for an exit before using `healthy`, because the process may have served and then exited.

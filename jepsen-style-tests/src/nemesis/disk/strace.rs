@@ -57,8 +57,8 @@ fn attach_to_a_process() -> io::Result<String> {
 }
 
 impl Injection {
-    /// Injects an error or delay (`error=EIO:when=3`, `delay_enter=300000`) into these calls of a process. The injection is active when
-    /// this function returns.
+    /// Injects an error or delay (`error=EIO:when=3`, `delay_enter=300000`) into these calls of a process.
+    /// The injection is active when this function returns.
     pub(super) async fn attach(process: u32, calls: &str, what: &str, log: PathBuf) -> io::Result<Self> {
         let mut strace = Command::new("strace")
             .args(["-f", "-y", "-e", &format!("trace={calls}")])
@@ -116,8 +116,8 @@ impl Drop for Injection {
     }
 }
 
-/// Extracts the failed or delayed calls from strace's log. Rejoins each call that strace has split into two lines because another thread
-/// made a call meanwhile.
+/// Extracts the failed or delayed calls from strace's log. Rejoins each call that strace has split into two
+/// lines because another thread made a call meanwhile.
 fn parse_injected_calls(log: &str) -> Vec<String> {
     let mut unfinished: BTreeMap<&str, &str> = BTreeMap::new();
     let mut happened = Vec::new();

@@ -14,7 +14,8 @@ use super::strace::{self, Injection, file_of};
 use super::{Fault, FaultEffect, NemesisError, Response, failed, one_process, restore_health};
 use crate::cluster::{Cluster, Member};
 
-/// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding it fails the run.
+/// Timeout for a process to sync, and to exit after the failure. Ample for a busy machine, because exceeding
+/// it fails the run.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(180);
 const SYNCS: &str = "fsync,fdatasync,sync_file_range";
 
@@ -27,7 +28,8 @@ struct SyncNemesis {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SyncFault {
-    /// Each thread's n-th call fails, and later calls succeed. The process must not trust their success (R10).
+    /// Each thread's n-th call fails, and later calls succeed. The process must not trust their success
+    /// (R10).
     Error,
     /// Every call is slow.
     Stall,

@@ -98,8 +98,8 @@ impl Answers {
         answered.then(|| words.join(", "))
     }
 
-    /// Whether any recorded call was answered. Fabricated calls do not count. With `forgotten`, the call's transaction must have
-    /// been below the receiver's watermark.
+    /// Whether any recorded call was answered. Fabricated calls do not count. With `forgotten`, the call's
+    /// transaction must have been below the receiver's watermark.
     pub(super) fn has_reply_to_recorded(&self, forgotten: bool) -> bool {
         let mut counted = self.counted.iter();
         counted.any(|(group, (_, transaction))| {

@@ -1,5 +1,6 @@
-//! Sends messages that name another cluster to every participant and node, posing as that cluster's coordinators, initiators, participants,
-//! operators and nodes. Apart from the cluster name, the messages are valid.
+//! Sends messages that name another cluster to every participant and node, posing as that cluster's
+//! coordinators, initiators, participants, operators and nodes. Apart from the cluster name, the messages are
+//! valid.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ use crate::nemesis::{Fault, FaultEffect, NemesisError};
 
 /// The name of a cluster that does not exist.
 const FOREIGN_CLUSTER: &str = "elsewhere";
-/// Maximum number of messages made from recorded calls. Applies separately to participants and to coordinators.
+/// Maximum number of messages made from recorded calls. Applies separately to participants and to
+/// coordinators.
 const CALLS: usize = 30;
 /// A Raft term higher than any that the cluster reaches.
 const TERM: u64 = 1_000_000;

@@ -1,4 +1,5 @@
-//! Sends malformed bytes to every process: noise, other protocols, truncated and oversized messages. The process must survive.
+//! Sends malformed bytes to every process: noise, other protocols, truncated and oversized messages. The
+//! process must survive.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
-use unanimo_proto::transport::MAX_MESSAGE_BYTES;
 use unanimo_proto::{never_sent, not_sent};
+use unanimo_transport::MAX_MESSAGE_BYTES;
 
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::{TIMEOUT, channel, nodes, participants};
@@ -146,7 +147,8 @@ async fn send_garbage(
     Ok(answers.into_iter().map(answer).collect())
 }
 
-/// The role that may call this method. With any other role, the process would refuse the call without reading the malformed message.
+/// The role that may call this method. With any other role, the process would refuse the call without reading
+/// the malformed message.
 fn sender(to: Member, method: &str) -> Caller {
     match (to, method) {
         (Member::Participant(_), _) | (_, "Raft.Vote" | "Raft.Append") => Caller::Node,
@@ -247,7 +249,7 @@ impl Decoder for RawCodec {
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpSocket;
-    use unanimo_proto::transport::{Connector as _, TcpConnector};
+    use unanimo_transport::{Connector as _, TcpConnector};
 
     use super::*;
 

@@ -1,5 +1,5 @@
-//! Holds some calls to a participant and delivers them later out of order: after their transactions have progressed, and possibly after
-//! a restart of the participant.
+//! Holds some calls to a participant and delivers them later out of order: after their transactions have
+//! progressed, and possibly after a restart of the participant.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -137,7 +137,8 @@ impl ActiveHold {
         Ok(())
     }
 
-    /// Sends the held calls to this process, with retries until it replies to one. Returns the replies of all attempts.
+    /// Sends the held calls to this process, with retries until it replies to one. Returns the replies of all
+    /// attempts.
     async fn deliver_late(&mut self, cluster: &Cluster, process: u32) -> Result<Answers, NemesisError> {
         let deadline = Instant::now() + FIRST_CALL_TIMEOUT;
         let mut answers = Answers::default();
@@ -160,8 +161,8 @@ impl ActiveHold {
         }
     }
 
-    /// Aborts some transactions before their Prepare arrives, as if their initiators had timed out. Committed ones are
-    /// unaffected.
+    /// Aborts some transactions before their Prepare arrives, as if their initiators had timed out. Committed
+    /// ones are unaffected.
     async fn abort_some(&mut self, cluster: &Cluster) -> Result<(), NemesisError> {
         let other = |error: &dyn std::fmt::Display| NemesisError::Other(error.to_string());
         let name = CLUSTER

@@ -1,7 +1,8 @@
 //! Late, duplicate and misdirected messages.
 //!
-//! A *tap* in each test participant records the calls that coordinators make to it, and can hold some of them back. Faults replay the
-//! recorded calls: to the original receiver and to others, in any order, before and after a restart. Every reply is counted and checked.
+//! A *tap* in each test participant records the calls that coordinators make to it, and can hold some of them
+//! back. Faults replay the recorded calls: to the original receiver and to others, in any order, before and
+//! after a restart. Every reply is counted and checked.
 
 mod answers;
 mod foreign;
@@ -24,7 +25,8 @@ use crate::cluster::{Caller, Cluster, Member};
 
 /// Timeout of one message.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for the first call to be recorded, held or answered. On a busy machine a process may be starved of CPU for seconds.
+/// Timeout for the first call to be recorded, held or answered. On a busy machine a process may be starved of
+/// CPU for seconds.
 const FIRST_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of messages in flight.
 const CONCURRENT: usize = 16;
@@ -40,7 +42,8 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
     ]
 }
 
-/// A new connection to a process, authenticated as `caller`. The process refuses a call from the wrong role without reading its message.
+/// A new connection to a process, authenticated as `caller`. The process refuses a call from the wrong role
+/// without reading its message.
 pub(super) fn channel(cluster: &Cluster, caller: &Caller, member: Member) -> Result<Channel, NemesisError> {
     let channel = cluster.channel(caller, member);
     channel.map_err(|error| NemesisError::Other(error.to_string()))

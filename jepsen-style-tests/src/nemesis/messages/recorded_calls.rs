@@ -1,4 +1,5 @@
-//! The coordinator calls recorded by the participants' taps, and the state of each transaction that follows from them.
+//! The coordinator calls recorded by the participants' taps, and the state of each transaction that follows
+//! from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -69,12 +70,14 @@ impl Message {
     }
 }
 
-/// The recorded calls, shared by several faults, because the tap returns each call once. Only the active fault uses them.
+/// The recorded calls, shared by several faults, because the tap returns each call once. Only the active
+/// fault uses them.
 #[derive(Clone, Default)]
 pub(super) struct SharedCalls(Arc<Mutex<RecordedCalls>>);
 
 impl SharedCalls {
-    /// Swaps the recorded calls with `call_log`. A fault calls this twice: to borrow the calls and to return them.
+    /// Swaps the recorded calls with `call_log`. A fault calls this twice: to borrow the calls and to return
+    /// them.
     pub(super) fn swap(&self, call_log: &mut RecordedCalls) {
         // Ignores lock poisoning: each swap is atomic, so a panic elsewhere leaves a consistent state.
         std::mem::swap(
@@ -88,8 +91,8 @@ impl SharedCalls {
 #[derive(Default)]
 pub(super) struct RecordedCalls {
     recorded: Vec<RecordedCall>,
-    /// The outcome that each participant has confirmed for a transaction, by an acknowledgement or a No vote, and the id of the process
-    /// that replied.
+    /// The outcome that each participant has confirmed for a transaction, by an acknowledgement or a No vote,
+    /// and the id of the process that replied.
     ends: BTreeMap<(Member, Tx), (KnownOutcome, u32)>,
     /// The hash of each transaction's first request.
     requests: BTreeMap<Tx, bytes::Bytes>,
@@ -164,8 +167,8 @@ impl RecordedCalls {
             .unwrap_or(KnownOutcome::Open)
     }
 
-    /// Classifies a message for process `process` of participant `to`: its kind of delivery, its transaction's known outcome, and whether
-    /// the transaction is below the watermark.
+    /// Classifies a message for process `process` of participant `to`: its kind of delivery, its
+    /// transaction's known outcome, and whether the transaction is below the watermark.
     pub(super) fn about(
         &self,
         to: Member,
@@ -191,7 +194,8 @@ impl RecordedCalls {
         }
     }
 
-    /// The complete request of a transaction, if the operations of all members are known. None for an interactive transaction.
+    /// The complete request of a transaction, if the operations of all members are known. None for an
+    /// interactive transaction.
     pub(super) fn request(&self, transaction: Tx) -> Option<Vec<v1::Branch>> {
         let mut branches: BTreeMap<String, v1::Branch> = BTreeMap::new();
         let mut members = BTreeSet::new();

@@ -1,5 +1,5 @@
-//! Replays messages to participants and coordinators, some of them to wrong receivers, before and after a restart of a participant.
-//! Includes messages of old transactions.
+//! Replays messages to participants and coordinators, some of them to wrong receivers, before and after a
+//! restart of a participant. Includes messages of old transactions.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ const ROUND: usize = 60;
 const REPLAYED_TRANSACTIONS: usize = 8;
 /// A retention short enough for transactions to expire during a run.
 const WINDOW: Duration = Duration::from_secs(20);
-/// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry follows cluster time, which
-/// stops during elections and falls behind on a busy machine.
+/// Timeout for the first transaction to expire at every participant. Far above [`WINDOW`], because expiry
+/// follows cluster time, which stops during elections and falls behind on a busy machine.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) struct Replay {
@@ -224,8 +224,8 @@ impl Fault for Replay {
         async move { Ok(self.latest.take().map(FaultEffect::from)) }.boxed()
     }
 
-    /// Fetches recorded calls throughout the run, because the earliest transactions expire first, and a participant loses its recorded
-    /// calls when it is killed.
+    /// Fetches recorded calls throughout the run, because the earliest transactions expire first, and a
+    /// participant loses its recorded calls when it is killed.
     fn collect_data<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, ()> {
         async move {
             if !self.after_forgetting {

@@ -1,5 +1,5 @@
-//! Calls to a participant's tap, which records and holds the coordinators' messages. The calls are retried, because on a busy machine
-//! connects and handshakes time out.
+//! Calls to a participant's tap, which records and holds the coordinators' messages. The calls are retried,
+//! because on a busy machine connects and handshakes time out.
 
 use std::io;
 use std::time::Duration;
@@ -16,8 +16,9 @@ use crate::nemesis::NemesisError;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Sends a message to the tap of `member`, retrying failed connection attempts. Fails immediately if the process is dead. A message
-/// that may have arrived is not retried, because `Take` removes the calls that it returns.
+/// Sends a message to the tap of `member`, retrying failed connection attempts. Fails immediately if the
+/// process is dead. A message that may have arrived is not retried, because `Take` removes the calls that it
+/// returns.
 pub(super) async fn call_tap<M: Copy, R, F>(
     member: Member,
     message: M,
@@ -48,7 +49,7 @@ fn may_connect_later(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use tokio::net::{TcpSocket, TcpStream};
-    use unanimo_proto::transport::{Connector as _, TcpConnector};
+    use unanimo_transport::{Connector as _, TcpConnector};
 
     use super::*;
     use crate::tap::TakeRequest;

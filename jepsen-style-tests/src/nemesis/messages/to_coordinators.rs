@@ -161,8 +161,9 @@ async fn deliver(to: Member, channel: Channel, envelope: CoordinatorEnvelope) ->
     }
 }
 
-/// All messages that an initiator or participant may have sent about a decided transaction, unchanged and modified. Empty unless the
-/// transaction is known to be decided, because the messages could change the outcome of an undecided one.
+/// All messages that an initiator or participant may have sent about a decided transaction, unchanged and
+/// modified. Empty unless the transaction is known to be decided, because the messages could change the
+/// outcome of an undecided one.
 pub(super) fn about(
     call_log: &RecordedCalls,
     recorded: &RecordedCall,

@@ -1,5 +1,5 @@
-//! Lowers a process's open-file limit below its current usage. The process may continue or exit; the fault restarts it after an
-//! exit.
+//! Lowers a process's open-file limit below its current usage. The process may continue or exit; the fault
+//! restarts it after an exit.
 
 use std::fs;
 use std::process::{Command, ExitStatus};
@@ -20,8 +20,8 @@ use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
 const REASON: &str = "Too many open files";
 /// Maximum length of the quoted reason.
 const WIDTH: usize = 300;
-/// Timeout of a new connection. Short, because the process accepts the connection as soon as it has closed another file, which would hide
-/// the limit's effect.
+/// Timeout of a new connection. Short, because the process accepts the connection as soon as it has closed
+/// another file, which would hide the limit's effect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct FileDescriptors {
@@ -69,8 +69,8 @@ impl Fault for FileDescriptors {
             let process = process_of(cluster, member)?;
             let original_limit = file_limit(process).ok_or_else(missing)?;
             let open = open_files(process).map_err(|_| missing())?;
-            // A new file gets the lowest free descriptor number. The limit is half that number, so it also excludes some descriptors in
-            // use, and closing files does not help for long.
+            // A new file gets the lowest free descriptor number. The limit is half that number, so it also
+            // excludes some descriptors in use, and closing files does not help for long.
             let free = (0..).find(|number| !open.contains(number)).unwrap_or_default();
             let limit = free / 2;
             let log = cluster.log(member);

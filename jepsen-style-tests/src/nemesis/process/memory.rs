@@ -1,4 +1,5 @@
-//! Limits the memory of a process to barely more than it uses. The process may be killed at any allocation, and is restarted.
+//! Limits the memory of a process to barely more than it uses. The process may be killed at any allocation,
+//! and is restarted.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;

@@ -19,8 +19,8 @@ const PREFIX: &str = "jepsen-";
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Limits a process's further allocations by moving it to a new control group, where its earlier allocations do not count. Dropping this
-/// value removes the limit.
+/// Limits a process's further allocations by moving it to a new control group, where its earlier allocations
+/// do not count. Dropping this value removes the limit.
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
     process: u32,
@@ -35,8 +35,8 @@ pub(super) struct MemoryLimit {
 #[derive(Debug, PartialEq, Eq)]
 struct ControlFiles {
     limit: &'static str,
-    /// The file that counts how often the limit was hit, and the prefix of the line with that count. The prefix is empty if the file has
-    /// only one line.
+    /// The file that counts how often the limit was hit, and the prefix of the line with that count. The
+    /// prefix is empty if the file has only one line.
     hits: (&'static str, &'static str),
 }
 
@@ -148,8 +148,8 @@ impl MemoryLimit {
             .unwrap_or_default()
     }
 
-    /// Moves the process back to its original group, if it is still running, and removes the limit. Idempotent. Blocks while the process
-    /// exits.
+    /// Moves the process back to its original group, if it is still running, and removes the limit.
+    /// Idempotent. Blocks while the process exits.
     pub(super) fn lift(&mut self) -> io::Result<()> {
         if self.lifted {
             return Ok(());
@@ -158,7 +158,8 @@ impl MemoryLimit {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         loop {
             let removed = self.remove_group();
-            // The kernel does not move a process that is exiting, and its group stays busy until the last thread has ended.
+            // The kernel does not move a process that is exiting, and its group stays busy until the last
+            // thread has ended.
             let code = removed.as_ref().err().and_then(io::Error::raw_os_error);
             let is_exiting = matches!(code.map(Errno::from_raw), Some(Errno::EBUSY | Errno::ESRCH));
             if !is_exiting || Instant::now() >= deadline {
@@ -218,8 +219,8 @@ mod tests {
     fn the_limit_of_an_exiting_process_is_lifted() {
         assert_eq!(unavailable(), None);
         for _ in 0..10 {
-            // `dd` allocates a large buffer and blocks on the pipe. Its exit is slow, because the kernel needs some milliseconds to free
-            // the buffer.
+            // `dd` allocates a large buffer and blocks on the pipe. Its exit is slow, because the kernel
+            // needs some milliseconds to free the buffer.
             let mut command = Command::new("dd");
             command
                 .args(["if=/dev/zero", "bs=64M", "count=1"])

@@ -1,4 +1,5 @@
-//! Stops some processes (SIGSTOP) for longer than an election. When they resume, their view of the cluster is stale.
+//! Stops some processes (SIGSTOP) for longer than an election. When they resume, their view of the cluster is
+//! stale.
 
 use std::time::Duration;
 

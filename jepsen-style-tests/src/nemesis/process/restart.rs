@@ -1,5 +1,5 @@
-//! Restarts every coordinator and each participant's first process in sequence with SIGTERM. Each has to exit with 0, and the cluster has
-//! to be healthy before the next restart.
+//! Restarts every coordinator and each participant's first process in sequence with SIGTERM. Each has to exit
+//! with 0, and the cluster has to be healthy before the next restart.
 
 use std::time::Duration;
 

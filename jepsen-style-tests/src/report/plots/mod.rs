@@ -163,7 +163,8 @@ fn bin_ns(end_ns: u64) -> u64 {
 
 fn in_doubt(view: &RunView<'_>, size: Size) -> Option<Markup> {
     let began = view.case.evidence.began_unix_ms?;
-    // Skips promises dated before the history: those of the opening transactions, and those shifted by a clock fault.
+    // Skips promises dated before the history: those of the opening transactions, and those shifted by a
+    // clock fault.
     let times: Vec<(&String, Vec<(u64, u64)>)> = view
         .case
         .evidence

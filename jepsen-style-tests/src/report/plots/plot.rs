@@ -181,7 +181,8 @@ impl<'a> Plot<'a> {
         self.top() + self.height
     }
 
-    /// The markup to draw into. Complete the legend before drawing, because each legend row moves the plot area down.
+    /// The markup to draw into. Complete the legend before drawing, because each legend row moves the plot
+    /// area down.
     pub(in crate::report) fn draw(&mut self) -> &mut Markup {
         &mut self.body
     }
@@ -338,18 +339,21 @@ impl<'a> Plot<'a> {
         line(svg, "axis", (LEFT, bottom), (right, bottom));
     }
 
-    /// Places a label above the start of each fault: its name if that fits, otherwise its number. If neither fits, there is no label.
+    /// Places a label above the start of each fault: its name if that fits, otherwise its number. If neither
+    /// fits, there is no label.
     fn place_labels(&mut self) {
         let mut order: Vec<(usize, &InjectedFault)> = self.faults_shown().collect();
         order.sort_by_key(|(_, fault)| fault.begun_ns);
         let mut ends: Vec<f64> = Vec::new();
         for (index, fault) in order {
             let x = self.x(fault.begun_ns);
-            // The label goes below the last row that is occupied at `x`, so that its vertical line crosses no other label.
+            // The label goes below the last row that is occupied at `x`, so that its vertical line crosses no
+            // other label.
             let row = ends.iter().rposition(|end| *end > x).map_or(0, |row| row + 1);
             let named = format!("{} {}", index + 1, fault.fault);
             let numbered = (index + 1).to_string();
-            // The row below the names is reserved for numbers, so that a fault without room for its name may still have a label.
+            // The row below the names is reserved for numbers, so that a fault without room for its name may
+            // still have a label.
             let texts = match self.size {
                 Size::Wide => vec![(named, ROWS), (numbered, ROWS + 1)],
                 Size::Narrow => vec![(numbered, 2)],

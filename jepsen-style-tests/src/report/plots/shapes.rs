@@ -6,15 +6,16 @@ use std::fmt::Write as _;
 use crate::history::Kind;
 use crate::report::markup::{Attribute, Markup, Px};
 
-/// Points or bars of one class, combined into one path. Points at the same place are drawn once, so that the size of a
-/// plot is bounded.
+/// Points or bars of one class, combined into one path. Points at the same place are drawn once, so that the
+/// size of a plot is bounded.
 pub(in crate::report) struct Shapes {
     class: &'static str,
     path: String,
     drawn: BTreeSet<(i64, i64)>,
 }
 
-/// Each operation result with its CSS class and legend text. Rare results come last, so that they are drawn on top.
+/// Each operation result with its CSS class and legend text. Rare results come last, so that they are drawn
+/// on top.
 pub(in crate::report) const OUTCOMES: [(Kind, &str, &str); 3] = [
     (Kind::Ok, "ok", "ok: it happened"),
     (Kind::Fail, "fail", "fail: it did not happen"),

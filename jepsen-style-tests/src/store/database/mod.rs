@@ -1,5 +1,5 @@
-//! Cells in a database. Reads and writes lock or reserve rows until the decision, so that the isolation is the same as with
-//! [`Cells`](super::Cells).
+//! Cells in a database. Reads and writes lock or reserve rows until the decision, so that the isolation is
+//! the same as with [`Cells`](super::Cells).
 
 mod mariadb;
 mod postgres;

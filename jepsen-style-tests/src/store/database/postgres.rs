@@ -43,7 +43,8 @@ impl PostgresCells {
         })
     }
 
-    /// Runs a query outside any transaction. Opens a new connection each time, because the server may have been restarted.
+    /// Runs a query outside any transaction. Opens a new connection each time, because the server may have
+    /// been restarted.
     async fn rows(&self, query: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, BoxError> {
         let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await?;
         // The connection task ends when the client is dropped, and its errors surface in the client's calls.
@@ -114,7 +115,8 @@ async fn lock(sql: &Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, BoxEr
         true => ("update", "pg_advisory_xact_lock"),
         false => ("share", "pg_advisory_xact_lock_shared"),
     };
-    // Advisory locks are granted in arrival order. Waiters for a hot row overtake each other, and each new wait restarts the lock timeout.
+    // Advisory locks are granted in arrival order. Waiters for a hot row overtake each other, and each new
+    // wait restarts the lock timeout.
     let queue = format!("select {function}(hashtextextended(name, 0)) from unnest($1::text[]) as name");
     sql.execute(&queue, &[&names]).await?;
     let lock = format!("select name, number, list from cells where name = any($1) order by name for {mode}");

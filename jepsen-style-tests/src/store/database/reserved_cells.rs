@@ -1,7 +1,8 @@
-//! Cells that are protected by reservations instead of row locks, for a store on MariaDB without a data folder.
+//! Cells that are protected by reservations instead of row locks, for a store on MariaDB without a data
+//! folder.
 //!
-//! Preparing a branch commits a local database transaction, which releases its row locks. So each reserved row stores the id of its global
-//! transaction until the decision.
+//! Preparing a branch commits a local database transaction, which releases its row locks. So each reserved
+//! row stores the id of its global transaction until the decision.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +51,8 @@ impl Backend for ReservedCells {
         let operation = Steps { steps: steps.clone() }.encode_to_vec();
         enlistment.join(operation.into()).await?;
         let internal = |error: BoxError| Status::internal(error.to_string());
-        // Reading outside the transaction is safe, because no transaction changes reserved cells before the decision.
+        // Reading outside the transaction is safe, because no transaction changes reserved cells before the
+        // decision.
         let names = names(&steps);
         let rows = self.tables.rows(&select(&names), names.clone()).await;
         let mut cells = by_name(rows.map_err(internal)?).map_err(internal)?;
@@ -74,7 +76,8 @@ impl Backend for ReservedCells {
     }
 
     async fn count_holding(&self) -> Result<u64, BoxError> {
-        // Also counts the holders in `cells`, to detect a reservation that the library has dropped without `confirm` or `cancel`.
+        // Also counts the holders in `cells`, to detect a reservation that the library has dropped without
+        // `confirm` or `cancel`.
         let waiting = "select count(*) from (select transaction from unanimo_promises where waiting_since is not null \
                        union select holder from cells where holder is not null) holding";
         let rows = self.tables.rows(waiting, ()).await?;
@@ -121,7 +124,8 @@ impl Reservation for Rows {
     }
 }
 
-/// Reserves the rows of these steps for the transaction, and reads them. Fails if another transaction has reserved any of them.
+/// Reserves the rows of these steps for the transaction, and reads them. Fails if another transaction has
+/// reserved any of them.
 async fn take(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, BoxError> {
     let names = names(steps);
     let wanted = names.len() as u64;

@@ -83,7 +83,8 @@ async fn errors_name_the_remedy_and_no_password() {
 
 #[tokio::test]
 async fn a_relay_refuses_plain_text_beyond_loopback_at_its_start() {
-    // Reserved ports without a server. `127.1` is this machine, but the check reads only the text and treats it as another one.
+    // Reserved ports without a server. `127.1` is this machine, but the check reads only the text and treats
+    // it as another one.
     let ports = PortBlock::claim().unwrap();
     let database = format!("postgres://ann@{}/shop", ports.address(0));
     for scheme in ["amqp", "redis", "kafka"] {

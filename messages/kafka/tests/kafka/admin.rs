@@ -43,7 +43,8 @@ pub(crate) async fn create_topic(
     }
 }
 
-/// Waits until the broker serves this number of partitions. It learns of them after the controller has answered.
+/// Waits until the broker serves this number of partitions. It learns of them after the controller has
+/// answered.
 pub(crate) async fn until_led(address: &str, topic: &str, partitions: i32) {
     let deadline = Instant::now() + TIMEOUT;
     loop {

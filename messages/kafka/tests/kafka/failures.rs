@@ -38,7 +38,8 @@ async fn an_invalid_record_blocks_only_its_key() {
     create_topic("validated", 1).await;
     let (publisher, keyless) = (publisher(), message("validated", "", 0));
     publish(&publisher, &keyless).await;
-    // Apache Kafka validates only that a record of a compacted topic has a key. The publisher has checked the topic already.
+    // Apache Kafka validates only that a record of a compacted topic has a key. The publisher has checked the
+    // topic already.
     set_topic(&SERVER.address(), "validated", &[("cleanup.policy", "compact")]).await;
     until_outcome(&publisher, &keyless, Some("INVALID_RECORD")).await;
     assert_refused_alone(&publisher, &keyless, "INVALID_RECORD").await;
@@ -116,7 +117,8 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
 #[tokio::test]
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
     create_topic("remote", 1).await;
-    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another
+    // machine.
     let mut remote = KafkaOptions::new(SERVER.address().replace("127.0.0.1", "127.1"));
     remote.tls = false;
     let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");

@@ -53,7 +53,8 @@ async fn the_messages_of_a_killed_process_go_to_the_next_one() {
         return;
     }
     create_filled_topic("killed", 2).await;
-    // A stall can end the child's short session, and with it an acknowledgement, so another member settles the first message.
+    // A stall can end the child's short session, and with it an acknowledgement, so another member settles
+    // the first message.
     let mut first = subscribe(options(), "killed");
     settle_in_order(0..1, &mut first).await;
     until_committed("killed", 1).await;

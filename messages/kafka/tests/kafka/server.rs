@@ -27,8 +27,8 @@ pub(crate) const QUICK: [(&str, &str); 5] = [
     ("broker.session.timeout.ms", "3000"),
 ];
 
-/// The broker of most tests. It ends with this process. Its listener without a login may do everything, and a user everything to which no
-/// ACL applies.
+/// The broker of most tests. It ends with this process. Its listener without a login may do everything, and a
+/// user everything to which no ACL applies.
 pub(crate) static SERVER: LazyLock<KafkaBroker> = LazyLock::new(|| {
     let mut server = KafkaBroker::create(&fresh_folder(), &QUICK).unwrap();
     server.set(&[
@@ -171,7 +171,8 @@ pub(crate) async fn until_committed(topic: &str, offset: i64) {
     until_committed_at(&SERVER.address(), topic, offset).await;
 }
 
-/// Publishes until the error has this text, or until the broker confirms the message if there is no text. Returns the error.
+/// Publishes until the error has this text, or until the broker confirms the message if there is no text.
+/// Returns the error.
 pub(crate) async fn until_outcome(
     publisher: &KafkaPublisher,
     message: &Message,
@@ -206,7 +207,8 @@ pub(crate) async fn until_stopped(subscriber: &mut KafkaSubscriber) -> String {
     timeout(TIMEOUT, waiting).await.unwrap()
 }
 
-/// Runs the command of [`until_stopped`] with Kafka's own tool, which does nothing until the last member has left the group.
+/// Runs the command of [`until_stopped`] with Kafka's own tool, which does nothing until the last member has
+/// left the group.
 pub(crate) async fn run_remedy(server: &KafkaBroker, reason: &str) {
     let prefix = format!(
         "run: kafka-consumer-groups.sh --bootstrap-server {} ",

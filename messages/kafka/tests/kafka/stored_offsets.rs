@@ -71,7 +71,8 @@ impl Service {
         sql.commit().await.unwrap();
     }
 
-    /// Handles all five messages, and restores a backup of the offsets that was taken after the first message.
+    /// Handles all five messages, and restores a backup of the offsets that was taken after the first
+    /// message.
     async fn restore_backup(&self) {
         let mut subscriber = self.subscribe(self.name);
         for n in 0..5 {
@@ -111,7 +112,8 @@ async fn the_next_member_seeks_to_the_first_message_without_effects() {
     service.commit(&delivery).await;
     second.close().await;
 
-    // The database has the offsets, so the group needs no `start` option even if Kafka has none, for example after they expire.
+    // The database has the offsets, so the group needs no `start` option even if Kafka has none, for example
+    // after they expire.
     service.options.start = None;
     let mut third = service.subscribe("expired");
     assert_eq!(number(&receive(&mut third).await), 4);

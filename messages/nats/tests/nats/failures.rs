@@ -279,7 +279,8 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
     let delivery = receive(&mut subscriber).await;
     assert_eq!(number(&delivery), 2);
 
-    // The subscriber must not recreate the deleted consumer with `Start::Next`, which could skip unread messages.
+    // The subscriber must not recreate the deleted consumer with `Start::Next`, which could skip unread
+    // messages.
     stream.delete_consumer("billing").await.unwrap();
     let lost = async {
         loop {
@@ -315,7 +316,8 @@ async fn an_unreadable_message_of_a_recreated_stream_has_a_new_id() {
 #[tokio::test]
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
     create_stream(&SERVER.url(), "remote", Config::default()).await;
-    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another
+    // machine.
     let mut remote = options(&SERVER.url().replace("127.0.0.1", "127.1"));
     let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
     // The message is not at fault, so it waits in the outbox.

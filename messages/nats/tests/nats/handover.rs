@@ -48,8 +48,8 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
         sleep(Duration::from_millis(20)).await;
     }
 
-    // If the server accepted this late acknowledgement of message 0, messages 1 and 2 would be pending. The next reader has received
-    // messages 0 and 2, so the counts would match although message 1 is missing.
+    // If the server accepted this late acknowledgement of message 0, messages 1 and 2 would be pending. The
+    // next reader has received messages 0 and 2, so the counts would match although message 1 is missing.
     network.switch(true);
     let _ = former.acknowledge(vec![receipts.remove(0)]).await;
     guarantees::settle_in_order(0..3, &mut next).await;
@@ -75,7 +75,8 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     .await;
 }
 
-/// Since NATS 2.11.6 the server drops a second pull request silently, so its sender would wrongly assume that it is the active reader.
+/// Since NATS 2.11.6 the server drops a second pull request silently, so its sender would wrongly assume that
+/// it is the active reader.
 #[tokio::test]
 async fn a_second_process_stands_by_without_a_pull_request() {
     log::start();
@@ -86,7 +87,8 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     guarantees::settle_in_order(0..1, &mut first).await;
     let client = connect(&url).await;
     let subject = "$JS.API.CONSUMER.MSG.NEXT.standby.billing";
-    // A single long request replaces the first reader, whose renewals would count as requests of the second process.
+    // A single long request replaces the first reader, whose renewals would count as requests of the second
+    // process.
     drop(first);
     let wait_for_requests = async |count| {
         let has_count = async || {
@@ -121,7 +123,8 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     assert!(requests.next().now_or_never().is_none());
 }
 
-/// Forwards a connection, and makes its pull requests expire after `seconds`. Reports the verb of each request to the consumer API.
+/// Forwards a connection, and makes its pull requests expire after `seconds`. Reports the verb of each
+/// request to the consumer API.
 async fn rewrite_pulls(mut client: TcpStream, seconds: u8, verbs: mpsc::UnboundedSender<String>) {
     let mut server = TcpStream::connect(SERVER.address()).await.unwrap();
     let ((requests, mut to_client), (mut replies, mut to_server)) = (client.split(), server.split());
@@ -159,7 +162,8 @@ async fn subscribe_with_expiry(
     (NatsSubscriber::new(proxied, topic, "billing"), verbs)
 }
 
-/// If the reader waited for a round trip before renewing, a standby could take over meanwhile, and both would read.
+/// If the reader waited for a round trip before renewing, a standby could take over meanwhile, and both would
+/// read.
 #[tokio::test]
 async fn a_pull_request_is_renewed_without_a_round_trip() {
     let (_subscriber, mut verbs) = subscribe_with_expiry("renewal", 1).await;

@@ -210,7 +210,8 @@ async fn expired_messages_stop_the_subscriber_until_the_command() {
 
 #[tokio::test]
 async fn messages_removed_ahead_of_a_running_subscriber_stop_it_and_its_successor() {
-    // The gap shows only to the lease that receives the delivery after it, and a stall of the machine ends a lease.
+    // The gap shows only to the lease that receives the delivery after it, and a stall of the machine ends a
+    // lease.
     for topic in ["overtaken", "overtaken_again", "overtaken_at_last"] {
         if stops_at_gap(topic).await {
             return;

@@ -18,8 +18,8 @@ pub(crate) static SERVER: LazyLock<NatsServer> =
 
 pub(crate) fn options(url: &str) -> NatsOptions {
     let mut options = NatsOptions::new(url);
-    // Longer than a stall of the machine. Shorter than the tests' receive timeout, because a message sent to a subscriber that was just
-    // dropped is redelivered only after this time.
+    // Longer than a stall of the machine. Shorter than the tests' receive timeout, because a message sent to
+    // a subscriber that was just dropped is redelivered only after this time.
     options.redeliver_after = TIMEOUT / 3;
     options.start = Some(Start::First);
     options

@@ -29,7 +29,8 @@ impl Broker for PubSub {
         "https://localhost?key=hush",
     ];
     const DELIVERS_ONE_MESSAGE_PER_KEY: bool = true;
-    // Each message of a key waits for the acknowledgement of the one before, which the client sends ten times a second.
+    // Each message of a key waits for the acknowledgement of the one before, which the client sends ten times
+    // a second.
     const MESSAGES_PER_KEY: usize = 25;
 
     async fn create(topic: &'static str) -> Self {

@@ -52,7 +52,8 @@ pub(crate) fn subscriber(topic: &str) -> PubSubSubscriber {
 
 /// Creates a topic without a subscription.
 pub(crate) async fn create_topic(topic: &str) {
-    // This also makes the adapter install the cryptographic provider, without which the clients of the tests panic.
+    // This also makes the adapter install the cryptographic provider, without which the clients of the tests
+    // panic.
     let missing = refusal(&publisher(), &message("missing", "a", 0)).await;
     assert_failure(
         missing,

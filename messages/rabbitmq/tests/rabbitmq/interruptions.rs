@@ -33,8 +33,8 @@ async fn a_publisher_reports_a_memory_alarm_and_continues_after_it() {
     let publisher = publisher(&server);
     publisher.publish(&message("memory", "a", 0)).await.unwrap();
     server.control(&["set_vm_memory_high_watermark", "0"]).unwrap();
-    // The server blocks a connection at its next publish. The connection may be lost before that, because the command has
-    // blocked this thread, and with it the client's heartbeats.
+    // The server blocks a connection at its next publish. The connection may be lost before that, because the
+    // command has blocked this thread, and with it the client's heartbeats.
     let until_refused = async {
         loop {
             let published = publisher.publish(&message("memory", "a", 1)).await;

@@ -229,8 +229,8 @@ async fn errors_of_closed_channels_do_not_affect_later_messages() {
     for _ in 0..4 {
         refused(publisher.publish(&large).await);
     }
-    // Every channel id was last used by a channel that the server closed, so this attempt may fail, but it must not report the message as
-    // refused.
+    // Every channel id was last used by a channel that the server closed, so this attempt may fail, but it
+    // must not report the message as refused.
     let first = publisher.publish(&small).await;
     assert!(!matches!(first, Err(PublishError::Refused { .. })), "{first:?}");
     publisher.publish(&small).await.unwrap();
@@ -256,7 +256,8 @@ async fn a_message_with_a_binary_property_is_reported() {
         published = publisher.publish(&sent) => published.unwrap(),
     }
     let mut subscriber = subscriber(&server, "binary");
-    // Retries, because the client loses the parse error if the connection fails while the subscription begins.
+    // Retries, because the client loses the parse error if the connection fails while the subscription
+    // begins.
     let reported = async {
         loop {
             let error = next_delivery(&mut subscriber).await.err().unwrap();

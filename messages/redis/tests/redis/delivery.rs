@@ -57,7 +57,8 @@ async fn one_process_reads_at_a_time() {
     let (topic, options) = ("alone", options(&SERVER.url()));
     let publisher = RedisPublisher::new(options.clone());
     let subscribe = || RedisSubscriber::new(options.clone(), topic, "billing");
-    // One message stays unacknowledged, because Redis lets another process read as soon as this one has acknowledged everything.
+    // One message stays unacknowledged, because Redis lets another process read as soon as this one has
+    // acknowledged everything.
     standby::one_process_reads_at_a_time(topic, &publisher, subscribe, 1).await;
 }
 
@@ -108,8 +109,8 @@ async fn prefetch_is_limited_by_bytes() {
         };
         publish(&publisher, &large).await;
     }
-    // The first acknowledgement opens a connection, which may time out. Then the test starts again with another group, which receives all
-    // messages.
+    // The first acknowledgement opens a connection, which may time out. Then the test starts again with
+    // another group, which receives all messages.
     'groups: for group in ["billing", "stock", "mail"] {
         let mut subscriber = RedisSubscriber::new(options.clone(), topic, group);
         for n in 0..6 {

@@ -155,7 +155,8 @@ async fn a_new_group_on_a_nonempty_stream_needs_a_start_option() {
     let delivery = receive(&mut subscriber).await;
     assert_eq!(number(&delivery), 2);
 
-    // The subscriber must not recreate the deleted group with `Start::Next`, which could skip unread messages.
+    // The subscriber must not recreate the deleted group with `Start::Next`, which could skip unread
+    // messages.
     run(&url, "XGROUP DESTROY guarded audit").await.unwrap();
     let lost = async {
         loop {
@@ -210,7 +211,8 @@ enum SecondMessage {
     TakenOver,
 }
 
-/// The order in which four messages arrive, if the reply that carries the subscriber's next two messages is lost.
+/// The order in which four messages arrive, if the reply that carries the subscriber's next two messages is
+/// lost.
 async fn order_after_lost_reply(topic: &str, second: SecondMessage) -> Vec<usize> {
     let url = SERVER.url();
     let publisher = RedisPublisher::new(options(&url));
@@ -321,7 +323,8 @@ async fn a_cancelled_publish_is_retried_on_a_new_connection() {
 
 #[tokio::test]
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
-    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another
+    // machine.
     let mut remote = options(&SERVER.url().replace("127.0.0.1", "127.1"));
     let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
     // The message is not at fault, so it waits in the outbox.

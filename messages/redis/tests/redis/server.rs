@@ -16,8 +16,8 @@ pub(crate) static SERVER: LazyLock<RedisServer> =
 
 pub(crate) fn options(url: &str) -> RedisOptions {
     let mut options = RedisOptions::new(url);
-    // Longer than a stall of the machine. Shorter than the tests' receive timeout, because a message sent to a subscriber that was just
-    // dropped is redelivered only after this time.
+    // Longer than a stall of the machine. Shorter than the tests' receive timeout, because a message sent to
+    // a subscriber that was just dropped is redelivered only after this time.
     options.redeliver_after = TIMEOUT / 3;
     options.start = Some(Start::First);
     options
@@ -52,10 +52,12 @@ pub(crate) async fn execute(url: &str, command: &redis::Cmd) -> Result<Value, Re
     command.query_async(&mut connection).await
 }
 
-/// Acknowledges a message. First opens the connection with retries, because a stalled disk would time out its handshake.
+/// Acknowledges a message. First opens the connection with retries, because a stalled disk would time out its
+/// handshake.
 pub(crate) async fn acknowledge(subscriber: &mut RedisSubscriber, receipt: RedisReceipt) {
     let connecting = async {
-        // An empty acknowledgement only opens the connection: the server refuses the command, but stays connected.
+        // An empty acknowledgement only opens the connection: the server refuses the command, but stays
+        // connected.
         while subscriber
             .acknowledge(Vec::new())
             .await

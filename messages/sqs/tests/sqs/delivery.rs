@@ -69,8 +69,8 @@ async fn the_deadline_of_a_slow_handler_is_extended() {
     let topic = "slow";
     let url = create_queue(topic, &[]).await;
     let options = SqsOptions {
-        // With one unacknowledged message the subscriber receives nothing else, so the server shows the message as visible if its
-        // deadline is missed.
+        // With one unacknowledged message the subscriber receives nothing else, so the server shows the
+        // message as visible if its deadline is missed.
         prefetch: 1,
         ..redelivering_after(&SERVER.address(), 1)
     };

@@ -203,7 +203,8 @@ async fn a_subscription_times_out_if_its_client_does_not() {
 #[tokio::test]
 async fn plain_text_beyond_loopback_has_to_be_allowed() {
     create_queue("remote", &[]).await;
-    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another machine.
+    // `127.1` reaches the test's own server, but the check reads only the text and treats it as another
+    // machine.
     let mut remote = options(&SERVER.address().replace("127.0.0.1", "127.1"));
     let (sent, expected) = (message("remote", "a", 1), "set allow_plain_text");
     // The message is not at fault, so it waits in the outbox.

@@ -1,4 +1,5 @@
-//! Access keys in a file. The test server accepts every key, so the tests read the key in the signature of each request.
+//! Access keys in a file. The test server accepts every key, so the tests read the key in the signature of
+//! each request.
 
 use std::fs;
 use std::sync::{Arc, Mutex};

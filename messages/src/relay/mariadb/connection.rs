@@ -1,4 +1,5 @@
-//! A connection to an outbox in MariaDB. Every statement has a timeout, and an unexpected row is an error that reveals no payload.
+//! A connection to an outbox in MariaDB. Every statement has a timeout, and an unexpected row is an error
+//! that reveals no payload.
 
 use std::time::{Duration, SystemTime};
 

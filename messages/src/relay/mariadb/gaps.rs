@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 /// Above this many gaps, neighbouring gaps are merged, so the positions between them are read again.
 const GAPS: usize = 500;
 
-/// Maximum size of `Gaps::undeleted`: twice the number of messages that a relay holds in memory. Any further rows are ones that the relay
-/// has dropped from memory, and it skips them if it reads them again.
+/// Maximum size of `Gaps::undeleted`: twice the number of messages that a relay holds in memory. Any further
+/// rows are ones that the relay has dropped from memory, and it skips them if it reads them again.
 const UNDELETED: usize = 4096;
 
 /// Positions that may still become visible.
@@ -20,8 +20,8 @@ pub(super) struct Gaps {
     gaps: Vec<Gap>,
     /// Whether a skipped row lies between the last gap and `after`.
     ends_with_skipped: bool,
-    /// Sent rows that are still in the outbox. Gaps are never merged across such a row: it would be read again, and while the broker is
-    /// slow these rows could fill every page.
+    /// Sent rows that are still in the outbox. Gaps are never merged across such a row: it would be read
+    /// again, and while the broker is slow these rows could fill every page.
     undeleted: BTreeSet<i64>,
 }
 
@@ -30,8 +30,8 @@ pub(super) struct Gaps {
 struct Gap {
     first: i64,
     last: i64,
-    /// Whether a skipped row lies between the previous gap and this one. Such gaps are never merged: skipped rows stay in the outbox, and
-    /// reading them again could fill every page.
+    /// Whether a skipped row lies between the previous gap and this one. Such gaps are never merged: skipped
+    /// rows stay in the outbox, and reading them again could fill every page.
     follows_skipped: bool,
 }
 
@@ -66,8 +66,8 @@ impl Gaps {
         (!gaps.is_empty()).then(|| format!("(false{})", or_between(gaps)))
     }
 
-    /// Marks positions as read. `rows` must be in ascending order. True if there are more gaps now; the caller then calls
-    /// [`keep`](Self::keep) and [`merge`](Self::merge).
+    /// Marks positions as read. `rows` must be in ascending order. True if there are more gaps now; the
+    /// caller then calls [`keep`](Self::keep) and [`merge`](Self::merge).
     pub(super) fn close(&mut self, rows: &[(i64, RowUse)]) -> bool {
         let before = self.gaps.len();
         for &(position, usage) in rows {
@@ -125,7 +125,8 @@ impl Gaps {
         }
     }
 
-    /// Drops the gaps within `searched` that have no row. `existing` has the positions of all their rows, including uncommitted ones.
+    /// Drops the gaps within `searched` that have no row. `existing` has the positions of all their rows,
+    /// including uncommitted ones.
     pub(super) fn keep(&mut self, existing: &[i64], searched: RangeInclusive<i64>) {
         for index in (0..self.gaps.len()).rev() {
             let Gap { first, last, .. } = self.gaps[index];

@@ -1,11 +1,14 @@
-//! Finds the positions for which no row can appear any more, on a server with `innodb_autoinc_lock_mode = 2`, MySQL's default.
+//! Finds the positions for which no row can appear any more, on a server with `innodb_autoinc_lock_mode = 2`,
+//! MySQL's default.
 //!
-//! In that mode a sender may draw a position, and insert its row only after later positions are committed. So a gap without a row does not
-//! prove a rollback. But a sender takes a shared lock on the slot of its key before it draws a position, and keeps it until its transaction
-//! ends or is prepared. Once the relay has seen each slot unlocked, every sender that had drawn a position before the first of these probes
-//! has inserted its row, or never will.
+//! In that mode a sender may draw a position, and insert its row only after later positions are committed. So
+//! a gap without a row does not prove a rollback. But a sender takes a shared lock on the slot of its key
+//! before it draws a position, and keeps it until its transaction ends or is prepared. Once the relay has
+//! seen each slot unlocked, every sender that had drawn a position before the first of these probes has
+//! inserted its row, or never will.
 //!
-//! While one slot stays locked no further position is settled. That delays no message: the relay only keeps reading the empty gaps.
+//! While one slot stays locked no further position is settled. That delays no message: the relay only keeps
+//! reading the empty gaps.
 
 use std::collections::BTreeSet;
 

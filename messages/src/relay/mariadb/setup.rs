@@ -4,7 +4,8 @@ use unanimo_sql::BoxError;
 
 use super::connection::MariaDbOutbox;
 
-/// Returns a row if other servers may write to the same outbox, as in Galera. Each server would have its own locks and positions.
+/// Returns a row if other servers may write to the same outbox, as in Galera. Each server would have its own
+/// locks and positions.
 const FIND_CO_WRITERS: &str = "show global variables where variable_name = 'wsrep_on' and value = 'ON' \
      or variable_name = 'group_replication_single_primary_mode' and value = 'OFF'";
 
@@ -12,8 +13,8 @@ const FIND_CO_WRITERS: &str = "show global variables where variable_name = 'wsre
 const CHECK: &str =
     "select concat(@@read_only) not in ('0', 'OFF'), @@log_bin and @@binlog_format = 'STATEMENT'";
 
-/// Returns an error if, on this server, the relay could miss messages, could send those of a commit that a crash undoes, or would send them
-/// repeatedly because it cannot delete them.
+/// Returns an error if, on this server, the relay could miss messages, could send those of a commit that a
+/// crash undoes, or would send them repeatedly because it cannot delete them.
 pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
     let (is_read_only, logs_statements): (bool, bool) = outbox.value(CHECK).await?;
     let co_writers: Vec<mysql_async::Row> = outbox.rows(FIND_CO_WRITERS).await?;

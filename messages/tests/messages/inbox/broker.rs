@@ -1,5 +1,5 @@
-//! A broker in memory. Its only guarantees are those that consumers need: it delivers at least once, and the messages of each key in
-//! order, even to several processes.
+//! A broker in memory. Its only guarantees are those that consumers need: it delivers at least once, and the
+//! messages of each key in order, even to several processes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::replace;
@@ -39,8 +39,9 @@ pub(crate) struct Subscription {
 }
 
 impl Broker {
-    /// A broker that loses the first acknowledgement, and then `faults` out of a thousand acknowledgements and deliveries. A lost
-    /// delivery ends the connection. Calls that only wait for a message are not counted, because a consumer may start any number of them.
+    /// A broker that loses the first acknowledgement, and then `faults` out of a thousand acknowledgements
+    /// and deliveries. A lost delivery ends the connection. Calls that only wait for a message are not
+    /// counted, because a consumer may start any number of them.
     pub(crate) fn with_faults(faults: u32) -> Self {
         let broker = Self::default();
         broker.state().faults = faults;
@@ -116,7 +117,8 @@ impl QueueState {
         }
     }
 
-    /// The index of the first message of a random key. Skips keys with a message that another subscription has not acknowledged.
+    /// The index of the first message of a random key. Skips keys with a message that another subscription
+    /// has not acknowledged.
     fn choose(&self, subscription: u64) -> Option<usize> {
         let elsewhere = |message: &MessageResult| {
             let mut all = self.unacknowledged.values();

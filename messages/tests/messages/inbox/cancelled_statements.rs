@@ -7,7 +7,8 @@ use unanimo_messages::{Connection as _, Dialect};
 use super::session::Session;
 use super::world::World;
 
-/// `begin` must detect that replies lag after the cancelled statement, or it would mistake the rollback's reply for its own.
+/// `begin` must detect that replies lag after the cancelled statement, or it would mistake the rollback's
+/// reply for its own.
 #[tokio::test]
 async fn a_transaction_does_not_begin_on_a_lagging_connection() {
     let world = World::new(Dialect::MariaDb, "lagging_begin").await;

@@ -44,7 +44,8 @@ pub(crate) fn quick() -> ConsumerOptions {
     }
 }
 
-/// Waits until all messages are acknowledged. The timeout restarts whenever the number of unacknowledged messages decreases.
+/// Waits until all messages are acknowledged. The timeout restarts whenever the number of unacknowledged
+/// messages decreases.
 pub(crate) async fn until_empty(broker: &Broker) {
     while broker.len() > 0 {
         let left = broker.len();
@@ -290,7 +291,8 @@ impl Subscriber for SlowSubscription {
     }
 }
 
-// With a paused clock no time passes while the messages are handled. Otherwise the acknowledgement could time out.
+// With a paused clock no time passes while the messages are handled. Otherwise the acknowledgement could time
+// out.
 #[tokio::test(start_paused = true)]
 async fn the_messages_of_a_key_do_not_wait_for_acknowledgements() {
     let broker = Broker::default();
@@ -375,7 +377,8 @@ async fn a_consumer_that_stops_waits_until_its_subscriber_is_closed() {
     assert!(futures::FutureExt::now_or_never(closed.notified()).is_some());
 }
 
-/// The task of each message in flight contains these futures, and an unoptimised build copies them to the stack at each level of calls.
+/// The task of each message in flight contains these futures, and an unoptimised build copies them to the
+/// stack at each level of calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_futures_that_open_a_connection_are_small() {
     let database = World::new(Dialect::Postgres, "future_sizes").await.database;

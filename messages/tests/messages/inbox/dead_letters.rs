@@ -307,7 +307,8 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
         broker.send([handled]);
         broker.until_empty().await;
 
-        // The operator retries the failed message after all marks have expired. A running consumer would regard them as lost.
+        // The operator retries the failed message after all marks have expired. A running consumer would
+        // regard them as lost.
         billing.stop().await;
         let expire = (0..40).map(|table| format!("delete from unanimo_inbox_{table:02}"));
         world.run(&expire.collect::<Vec<_>>().join("; ")).await;
@@ -322,7 +323,8 @@ async fn a_handled_message_does_not_wait_behind_a_failed_one() {
     }
 }
 
-/// The redelivery must change a row, because on MariaDB a commit waits for earlier commits to become durable only if it has a change.
+/// The redelivery must change a row, because on MariaDB a commit waits for earlier commits to become durable
+/// only if it has a change.
 #[tokio::test(flavor = "multi_thread")]
 async fn redelivery_of_a_waiting_message_changes_a_row() {
     for world in World::both("waits_again").await {
@@ -413,8 +415,8 @@ async fn a_handler_keeps_running_while_the_renewal_of_its_claim_is_blocked() {
     let world = World::new(Dialect::Postgres, "blocked_renewal").await;
     let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
     broker.send([message(1, 0)]);
-    // The repaired handler waits at this barrier three times. The first wait shows that it has started. The other two show that it keeps
-    // running while the renewal is blocked.
+    // The repaired handler waits at this barrier three times. The first wait shows that it has started. The
+    // other two show that it keeps running while the renewal is blocked.
     let barrier = Arc::new(Barrier::new(2));
     let (repaired, steps) = (Arc::clone(&is_repaired), Arc::clone(&barrier));
     let handler = async move |_: Message| -> Result<(), BoxError> {
@@ -518,7 +520,8 @@ async fn a_dead_letter_is_committed_synchronously() {
     assert_eq!(world.integers(synchronous).await, [2]);
 }
 
-/// Blocks keys with `count` messages that are due. `key` is the PostgreSQL expression for the key of the message `n`.
+/// Blocks keys with `count` messages that are due. `key` is the PostgreSQL expression for the key of the
+/// message `n`.
 async fn insert_letters(world: &World, count: u32, key: &str) {
     let insert = format!(
         "insert into unanimo_dead_letters (consumer, lane, mark, id, source, topic, message_key, kind, made_at, payload) \

@@ -1,4 +1,5 @@
-//! The transactions that a consumer and a saga lend are safe from ordinary mistakes, and both refuse an unsafe server.
+//! The transactions that a consumer and a saga lend are safe from ordinary mistakes, and both refuse an
+//! unsafe server.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,5 @@
-//! Consumers that crash or pause within a transaction. Their marks must not stay locked, because the broker delivers the messages to other
-//! processes.
+//! Consumers that crash or pause within a transaction. Their marks must not stay locked, because the broker
+//! delivers the messages to other processes.
 
 use std::sync::Arc;
 use std::time::Duration;

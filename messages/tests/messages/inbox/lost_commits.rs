@@ -29,7 +29,8 @@ fn start(name: &str, database: &Service, broker: &Broker) -> JoinHandle<()> {
     tokio::spawn(consumer.run_in_transaction(handler, pending()))
 }
 
-/// The consumer has lost the effects of the messages 1 to 20. It handles no later one, until an operator has replayed them.
+/// The consumer has lost the effects of the messages 1 to 20. It handles no later one, until an operator has
+/// replayed them.
 async fn check_stop_and_replay(name: &str, world: &World, broker: &Broker, running: JoinHandle<()>) {
     broker.send([message(21, 0)]);
     let reports = || log::lines(&[name, "messages wait", "has lost the effects"]);
@@ -73,7 +74,8 @@ async fn a_consumer_stops_after_a_failover_that_has_lost_its_effects() {
     new.run("select pg_promote()").await;
 
     let hosts = format!("{},{}", primary.address(), standby.address());
-    // After `connect_timeout` the second host is tried as well, and during a stall it could win against the running primary.
+    // After `connect_timeout` the second host is tried as well, and during a stall it could win against the
+    // running primary.
     let both = Service::new(&format!(
         "postgres://postgres@{hosts}/postgres?connect_timeout=60"
     ))
@@ -87,8 +89,8 @@ async fn a_consumer_stops_after_a_failover_that_has_lost_its_effects() {
     check_stop_and_replay("failed-over", &new, &broker, running).await;
 }
 
-/// Waits until the consumer has made a check that began after this call. The check follows each count of the blocked keys, and the retry
-/// of a dead letter follows the check.
+/// Waits until the consumer has made a check that began after this call. The check follows each count of the
+/// blocked keys, and the retry of a dead letter follows the check.
 async fn wait_for_check(world: &World, name: &str) {
     for _ in 0..2 {
         world

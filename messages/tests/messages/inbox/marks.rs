@@ -17,7 +17,8 @@ pub(super) async fn deliver(inbox: &Inbox, session: &mut Session, message: &Mess
     is_new
 }
 
-/// Deletes expired marks. Retries while MariaDB's purge locks the tables, which may take longer than the clean-up's lock timeout.
+/// Deletes expired marks. Retries while MariaDB's purge locks the tables, which may take longer than the
+/// clean-up's lock timeout.
 async fn clean_up(inbox: &Inbox, session: &mut Session) -> usize {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -80,8 +81,8 @@ async fn ids_stay_distinct_in_any_session_character_set() {
     }
 }
 
-/// A handler may ignore the error of a statement. If the commit returned no error either, the consumer would acknowledge a message
-/// whose effects were rolled back.
+/// A handler may ignore the error of a statement. If the commit returned no error either, the consumer would
+/// acknowledge a message whose effects were rolled back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_that_rolls_back_returns_an_error() {
     for world in World::both("ignored_errors").await {
@@ -101,8 +102,8 @@ async fn a_commit_that_rolls_back_returns_an_error() {
     }
 }
 
-/// Simulates a deadlock: the server rolls back and returns an error, and the handler, which uses the driver's connection directly, ignores
-/// it.
+/// Simulates a deadlock: the server rolls back and returns an error, and the handler, which uses the driver's
+/// connection directly, ignores it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_after_a_rollback_by_the_server_returns_an_error() {
     let world = World::new(Dialect::MariaDb, "ignored_deadlocks").await;
@@ -255,8 +256,8 @@ async fn old_marks_are_forgotten_during_concurrent_writes() {
         }
         assert!(!deliver(&inbox, &mut session, &old).await, "handled today");
 
-        // The last delivery has stored another mark. While its table is locked, the clean-up fails after a short wait, and the next one
-        // truncates the table.
+        // The last delivery has stored another mark. While its table is locked, the clean-up fails after a
+        // short wait, and the next one truncates the table.
         let mut reader = world.connect().await;
         reader.begin().await.unwrap();
         assert!(!inbox.once(&mut reader, &old).await.unwrap());

@@ -10,8 +10,8 @@ use super::world::{World, message};
 const LOG: &str = "orders/0";
 const ROWS: &str = "select count(*) from unanimo_inbox_offsets";
 
-/// Marks a message that covers the offsets `from..=offset`, and leaves its transaction open. The mark travels as JSON, as in a distributed
-/// transaction.
+/// Marks a message that covers the offsets `from..=offset`, and leaves its transaction open. The mark travels
+/// as JSON, as in a distributed transaction.
 async fn mark(
     world: &World,
     (inbox, store): (&Inbox, &OffsetStore),
@@ -64,7 +64,8 @@ async fn an_offset_is_committed_with_its_effects_and_blocks_no_other() {
         assert_eq!(world.integers(ROWS).await, [1]);
         open.commit().await.unwrap();
 
-        // A late checkpoint from the partition's previous reader does not move the offset back, but a reset does.
+        // A late checkpoint from the partition's previous reader does not move the offset back, but a reset
+        // does.
         assert!(store.checkpoint(LOG, 6).await);
         assert_eq!(resume_at().await, Some(12));
         store.reset(LOG, 2).await.unwrap();

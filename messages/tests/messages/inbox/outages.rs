@@ -69,8 +69,8 @@ async fn a_message_is_not_retried_while_its_database_is_down() {
     let running = tokio::spawn(consumer.run(handler, pending()));
 
     begun.acquire().await.unwrap().forget();
-    // Waits until the consumer has opened all of its connections, because the next statements would miss a connection that is being
-    // opened.
+    // Waits until the consumer has opened all of its connections, because the next statements would miss a
+    // connection that is being opened.
     world
         .wait_for(1, "select count(*) from unanimo_inbox_windows")
         .await;
@@ -145,7 +145,8 @@ async fn a_consumer_does_not_read_blocked_keys_from_a_fenced_primary() {
 /// The answer to the commit is lost, and then the table of marks is missing until the next attempt.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_committed_message_is_not_set_aside_while_its_mark_is_unreadable() {
-    // With 1 attempt, the last one runs from memory. With 6, it runs after the message has moved to the table of dead letters.
+    // With 1 attempt, the last one runs from memory. With 6, it runs after the message has moved to the table
+    // of dead letters.
     for (name, attempts) in [("unread_mark", 1), ("unread_mark_later", 6)] {
         let world = World::new(Dialect::Postgres, name).await;
         world.expect_keys(0..1).await;
@@ -191,7 +192,8 @@ async fn a_committed_message_is_not_set_aside_while_its_mark_is_unreadable() {
     }
 }
 
-// With a paused clock no time passes while other messages are handled. Otherwise the backoff after the third attempt could end first.
+// With a paused clock no time passes while other messages are handled. Otherwise the backoff after the third
+// attempt could end first.
 #[tokio::test(start_paused = true)]
 async fn a_failing_message_becomes_a_dead_letter_at_the_in_flight_limit() {
     let broker = Broker::default();
@@ -266,7 +268,8 @@ async fn each_cause_of_an_outage_is_logged_once() {
     running.abort();
 }
 
-/// The table can be missing after an upgrade, if an administrator manages the tables and has not added this one yet.
+/// The table can be missing after an upgrade, if an administrator manages the tables and has not added this
+/// one yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_windows_table_is_not_reported_as_an_outage() {
     log::start();

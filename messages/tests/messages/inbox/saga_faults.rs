@@ -73,7 +73,8 @@ async fn a_step_whose_message_fails_times_out() {
     process.abort();
 }
 
-/// A refusal does not mean that there was no charge, because the provider may refuse a request before it looks up the idempotency key.
+/// A refusal does not mean that there was no charge, because the provider may refuse a request before it
+/// looks up the idempotency key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_charge_whose_reply_was_lost_is_refunded_even_if_the_retry_is_refused() {
     for shop in Shop::both("saga_refused").await {
@@ -106,7 +107,8 @@ const REFUSED: Event<'static> = Event {
     payload: b"",
 };
 
-/// The step `pay` waits for a message until its deadline, and each compensation sends a message that the saga refuses.
+/// The step `pay` waits for a message until its deadline, and each compensation sends a message that the saga
+/// refuses.
 fn saga_refusing_messages(name: &'static str) -> Checkout {
     let step = |step: &'static str| -> Step<CrashingSession, Order> {
         let run = async move |_: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
@@ -286,8 +288,8 @@ async fn a_generic_plan_for_due_sagas_does_not_read_the_running_ones() {
     assert_running_sagas_are_not_read("saga_generic_plan", "force_generic_plan").await;
 }
 
-/// Runs sagas whose name is missing from the planner's statistics. Asserts that the timer deletes the ended saga without reading the
-/// running ones.
+/// Runs sagas whose name is missing from the planner's statistics. Asserts that the timer deletes the ended
+/// saga without reading the running ones.
 async fn assert_running_sagas_are_not_read(database: &'static str, plans: &str) {
     const SAGAS: &str = "alter table unanimo_sagas set (autovacuum_enabled = off);
         insert into unanimo_sagas select 'old', n, 'finished', '', 1, 1, '[]', null, '', n from generate_series(1, 10000) n;
@@ -447,8 +449,8 @@ async fn a_step_that_commits_by_itself_stops_for_an_operator_or_at_its_deadline(
     process.abort();
 }
 
-/// Runs saga 42 until it needs an operator, because its step has inserted a row into `moves` and committed the SQL transaction itself. The
-/// compensation deletes the rows.
+/// Runs saga 42 until it needs an operator, because its step has inserted a row into `moves` and committed
+/// the SQL transaction itself. The compensation deletes the rows.
 async fn stop_at_own_commit(shop: &Shop, name: &str) -> JoinHandle<()> {
     shop.world
         .run("create table moves (amount bigint not null)")
@@ -561,7 +563,8 @@ async fn an_automatic_retry_does_not_repeat_a_step_that_has_committed_by_itself(
     shop.world
         .run("create trigger refuse before insert on unanimo_outbox for each row signal sqlstate '45000'")
         .await;
-    // Makes the dead letter due for an automatic retry, as happens if the worker cannot check whether the step has committed.
+    // Makes the dead letter due for an automatic retry, as happens if the worker cannot check whether the
+    // step has committed.
     shop.world.run("update unanimo_blocked_keys set due = 0").await;
     shop.world
         .wait_for(0, "select count(*) from unanimo_blocked_keys")

@@ -182,7 +182,8 @@ async fn steps_share_their_logins() {
             40
         );
         process.abort();
-        // The consumer and the timer have connections of their own, and after a stall a pool replaces those that it finds too slow.
+        // The consumer and the timer have connections of their own, and after a stall a pool replaces those
+        // that it finds too slow.
         assert!(database.logins() < 20, "{} logins", database.logins());
     }
 }
@@ -250,8 +251,8 @@ async fn check_effects_after_crashes(shop: Shop) {
     assert!(made > calls.len(), "no call was retried");
 }
 
-/// Runs a saga in a process that dies at its database call number `last`, and then in another process. Returns the number of database calls
-/// that the first process made.
+/// Runs a saga in a process that dies at its database call number `last`, and then in another process.
+/// Returns the number of database calls that the first process made.
 async fn crash(shop: &Shop, calls: &Calls, number: u32, last: u32) -> u32 {
     let name = format!("checkout-{number}");
     let saga = Arc::new(failing_checkout(&name, calls));
@@ -385,7 +386,8 @@ async fn a_step_waits_for_a_message_until_its_deadline() {
         let process = shop.run(&saga, "payments", shop.database(), quick());
         assert!(shop.begin(&saga, "unpaid").await);
 
-        // The payment arrives before the saga waits for it, so a stall of the disk until the deadline cannot fail the test.
+        // The payment arrives before the saga waits for it, so a stall of the disk until the deadline cannot
+        // fail the test.
         let mut session = shop.world.connect().await;
         session.begin().await.unwrap();
         let paid = Event {

@@ -1,4 +1,5 @@
-//! Consumers and sagas whose names are prefixes of each other, or differ in a digit, own nothing of each other.
+//! Consumers and sagas whose names are prefixes of each other, or differ in a digit, own nothing of each
+//! other.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -57,7 +57,8 @@ async fn abandon_commits(world: &World, database: impl Database) {
     const STALLED: &str = "select count(*) from pg_stat_activity \
                            where wait_event = 'SyncRep' and query_start < now() - interval '1 second'";
     let pool = DatabasePool::new(database, 2, "");
-    // Opens and closes both connections, so that the pool treats each later connection as a replacement, and checks the standbys.
+    // Opens and closes both connections, so that the pool treats each later connection as a replacement, and
+    // checks the standbys.
     drop((pool.take().await.unwrap(), pool.take().await.unwrap()));
     let standby = AbsentStandby::require(&world.url).await;
     for stalled in 1..=2 {

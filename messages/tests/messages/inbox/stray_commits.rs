@@ -1,4 +1,5 @@
-//! Handlers that commit the mark of a message before all its effects, as a stored procedure with its own transaction does.
+//! Handlers that commit the mark of a message before all its effects, as a stored procedure with its own
+//! transaction does.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use crate::log;
 const EFFECT: &str = "update effects set handled = handled + 1";
 const STATE: &str = "select handled, (select count(*) from unanimo_blocked_keys where error like '%partly committed%') from effects";
 
-/// Consumes one message. The handler runs `first` at its first attempt, and [`EFFECT`] at later ones. Returns the number of warnings.
+/// Consumes one message. The handler runs `first` at its first attempt, and [`EFFECT`] at later ones. Returns
+/// the number of warnings.
 async fn consume(world: &World, name: &str, attempts: u32, first: &'static [&str]) -> usize {
     log::start();
     let (broker, inbox) = (Broker::default(), Inbox::new(name));

@@ -74,7 +74,8 @@ async fn existing_tables_need_no_right_to_create_them() {
     }
 }
 
-/// New, empty tables in the first schema would hide the existing inbox, and with it the marks of handled messages.
+/// New, empty tables in the first schema would hide the existing inbox, and with it the marks of handled
+/// messages.
 #[tokio::test]
 async fn tables_in_a_later_schema_of_the_search_path_are_kept() {
     let world = World::new(Dialect::Postgres, "later_schema").await;

@@ -1,4 +1,5 @@
-//! A trace through all processes: from the caller of a transaction to the handler of the message that a branch has sent.
+//! A trace through all processes: from the caller of a transaction to the handler of the message that a
+//! branch has sent.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -143,7 +144,8 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
             let submitted = client.submit(client.new_transaction(), branches, TIMEOUT);
             submitted.instrument(span).await.unwrap()
         };
-        // If the machine stalls, the leader changes. Then the transaction may abort, or its trace may end with the former leader.
+        // If the machine stalls, the leader changes. Then the transaction may abort, or its trace may end
+        // with the former leader.
         if ordering.with_subscriber(subscriber.clone()).await != Decision::Commit {
             continue;
         }

@@ -124,7 +124,8 @@ impl Deployment {
 
 async fn connect(world: &World, options: &ParticipantOptions) -> Postgres {
     let mut options = PostgresOptions::new(&world.url, options);
-    // A long timeout, because all sales change the same row, and each locks it until its transaction has ended.
+    // A long timeout, because all sales change the same row, and each locks it until its transaction has
+    // ended.
     options.lock_timeout = Duration::from_secs(5);
     Postgres::connect_with(options).await.unwrap()
 }
@@ -218,7 +219,8 @@ async fn a_message_has_its_effects_in_all_services_once() {
     assert_eq!(submit(&order, "sofa").await, Decision::Commit);
     // Simulates an upgraded service, which sends different operations for the same message.
     assert_eq!(submit(&order, "lamp").await, Decision::Commit);
-    // The duplicate check increments the delivery count in the message's inbox mark and commits, to ensure that the mark is durable.
+    // The duplicate check increments the delivery count in the message's inbox mark and commits, to ensure
+    // that the mark is durable.
     let tables =
         (0..40).map(|table| format!("select sum(deliveries) as number from unanimo_inbox_{table:02}"));
     let tables = tables.collect::<Vec<_>>().join(" union all ");
@@ -247,7 +249,8 @@ async fn a_message_has_its_effects_in_all_services_once() {
     check_late_message(&shop, &client).await;
 }
 
-/// A cluster that was restored or formed anew refuses the keys of a client that knew its predecessor. The marks alone deduplicate then.
+/// A cluster that was restored or formed anew refuses the keys of a client that knew its predecessor. The
+/// marks alone deduplicate then.
 async fn check_refused_keys(shop: &Deployment, survivor: &Client, handled: &Message) {
     // Replaces the connection to the lost cluster, on which a request would have an unknown outcome.
     survivor

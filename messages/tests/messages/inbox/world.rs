@@ -74,7 +74,8 @@ impl World {
         self.connect().await.run(statements).await.unwrap();
     }
 
-    /// Makes a table forget commits in a crash, or keep the rows of a rollback. Returns the statement that mends it.
+    /// Makes a table forget commits in a crash, or keep the rows of a rollback. Returns the statement that
+    /// mends it.
     pub(crate) async fn make_unsafe(&self, table: &str) -> String {
         let (damage, remedy) = match self.dialect {
             Dialect::Postgres => ("set unlogged", "set logged"),

@@ -100,7 +100,8 @@ async fn a_transaction_sends_more_keys_than_postgresql_has_locks() {
     assert_eq!(sql.number(KEYS).await, 5000);
 }
 
-/// The row of the key `a` exists before its branch, and that of `b` does not. The table lacks the columns for headers.
+/// The row of the key `a` exists before its branch, and that of `b` does not. The table lacks the columns for
+/// headers.
 async fn branches_keep_their_keys(world: &TestOutbox, crash: impl FnOnce()) {
     let downgrade = "alter table unanimo_outbox drop column content_type, drop column headers";
     world.connect().await.run(downgrade).await;

@@ -76,7 +76,8 @@ async fn messages_are_sent_after_the_outbox_was_truncated() {
     assert_eq!(broker.texts(4).await, ["a1", "a2", "a3", "a4"]);
 }
 
-/// A rollback simulates a sender that has locked its slot and drawn its position, and stalls before it inserts its row.
+/// A rollback simulates a sender that has locked its slot and drawn its position, and stalls before it
+/// inserts its row.
 #[tokio::test]
 async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read() {
     let server = start("interleaved", &[("innodb-autoinc-lock-mode", "2")]).await;
@@ -137,8 +138,8 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
         || MariaDbServer::start_without_background_flush(env!("CARGO_TARGET_TMPDIR").as_ref(), "crash");
     let server = spawn_blocking(start).await.unwrap().unwrap();
     let world = TestOutbox::in_database("crash", server.url("")).await;
-    // Simulates a commit that is visible, but not durable. The test does not use this connection again, because another commit on it
-    // would flush the log.
+    // Simulates a commit that is visible, but not durable. The test does not use this connection again,
+    // because another commit on it would flush the log.
     let mut sql = world.connect().await;
     sql.run("set global innodb_flush_log_at_trx_commit = 0; begin")
         .await;

@@ -52,7 +52,8 @@ async fn the_broker_gets_the_messages_of_a_key_in_commit_order() {
             let payload = format!("{client}-{number}");
             let insert = format!("insert into sent values ('{payload}')");
             let mut transaction = sql.transaction().await.unwrap();
-            // Randomly chosen transactions write first, so that they already have a transaction id when they lock the key.
+            // Randomly chosen transactions write first, so that they already have a transaction id when they
+            // lock the key.
             let is_early = rand::rng().random();
             if is_early {
                 transaction.batch_execute(&insert).await.unwrap();

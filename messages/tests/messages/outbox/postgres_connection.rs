@@ -1,4 +1,5 @@
-//! A connection of a `PostgresConnector` reports each failure at once, and never a commit that has not happened.
+//! A connection of a `PostgresConnector` reports each failure at once, and never a commit that has not
+//! happened.
 
 use unanimo_messages::{
     BoxError, Bytes, Connection, Database as _, Outbox, PostgresConnection, PostgresConnector, Value,

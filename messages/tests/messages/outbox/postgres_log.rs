@@ -22,7 +22,8 @@ fn options(world: &TestOutbox) -> RelayOptions {
 
 /// Waits until logical replication is active, and the relay has stopped polling.
 async fn wait_until_idle(world: &TestOutbox) {
-    // Checks the slot first, because on a busy machine the relay may also be idle for 0.3 s between two polls.
+    // Checks the slot first, because on a busy machine the relay may also be idle for 0.3 s between two
+    // polls.
     let confirmed_slots = format!("{SLOTS} and confirmed_flush_lsn is not null");
     world.wait_for(&confirmed_slots, 1).await;
     let idle_relays = format!(

@@ -200,7 +200,8 @@ async fn a_refused_message_can_be_dropped(world: TestOutbox) {
     assert!(refusals.list(0, 10).await.unwrap().is_empty());
 }
 
-/// The rows of the stopped key alternate with deleted rows, so the second relay finds a gap in the positions after each of them.
+/// The rows of the stopped key alternate with deleted rows, so the second relay finds a gap in the positions
+/// after each of them.
 async fn a_backlog_of_a_stopped_key_blocks_no_other_key(world: TestOutbox) {
     const PAIRS: usize = 1100;
     let broker = RefusingBroker::default();
@@ -303,7 +304,8 @@ async fn another_relay_takes_over(world: TestOutbox) {
 async fn another_relay_takes_over_from_a_paused_one(world: TestOutbox) {
     let (outbox, (paused, is_paused), (_exit, exits)) =
         (world.clone(), oneshot::channel(), oneshot::channel::<()>());
-    // A runtime without worker threads simulates the process: it runs only within `block_on`, and keeps its connections.
+    // A runtime without worker threads simulates the process: it runs only within `block_on`, and keeps its
+    // connections.
     std::thread::spawn(move || {
         let process = Builder::new_current_thread().enable_all().build().unwrap();
         let _relay = process.block_on(async {

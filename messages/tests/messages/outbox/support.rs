@@ -13,8 +13,8 @@ use super::broker::RefusingBroker;
 use crate::log;
 use crate::servers::{TIMEOUT, connect_with_retry, folder, url};
 
-/// A server with logical replication. A separate one, because a replication slot waits for all running transactions of its server,
-/// including those of other tests.
+/// A server with logical replication. A separate one, because a replication slot waits for all running
+/// transactions of its server, including those of other tests.
 static LOGICAL: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {
     let settings = [("max_prepared_transactions", "10"), ("wal_level", "logical")];
     Mutex::new(PostgresServer::start(&folder("logical"), &settings).unwrap())
@@ -24,7 +24,8 @@ static LOGICAL: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {
 pub(crate) const RELAY: &str = "select pid from pg_locks where locktype = 'advisory' and pid <> pg_backend_pid() \
      and objid = (hashtextextended('unanimo_outbox', 'unanimo_outbox'::regclass::oid::bigint) & 4294967295)::oid";
 
-/// Recreates the table in one transaction, like `pg_restore --clean -1`, and inserts the message `a2` with an old transaction id.
+/// Recreates the table in one transaction, like `pg_restore --clean -1`, and inserts the message `a2` with an
+/// old transaction id.
 pub(crate) const RESTORE: &str = "create table restored (like unanimo_outbox including all); drop table unanimo_outbox; \
      alter table restored rename to unanimo_outbox; \
      insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, written_by) \
@@ -37,8 +38,8 @@ pub(crate) struct TestOutbox {
     pub(crate) url: String,
 }
 
-/// A service's connection. Tests name each message by a short text: `a1` has the key `a`, and `stock/a1` has the topic `stock` instead of
-/// `orders`.
+/// A service's connection. Tests name each message by a short text: `a1` has the key `a`, and `stock/a1` has
+/// the topic `stock` instead of `orders`.
 pub(crate) enum Connection {
     Postgres(Client),
     MariaDb(Conn),

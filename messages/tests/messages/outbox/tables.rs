@@ -15,8 +15,8 @@ on_both_databases![
     a_relay_waits_until_its_table_is_safe
 ];
 
-/// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether it may be null. The
-/// payload is JSON there by default, and of any type with `BinaryDataConverter`.
+/// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether
+/// it may be null. The payload is JSON there by default, and of any type with `BinaryDataConverter`.
 const DEBEZIUM: [(&str, &str, Option<i32>, &str); 5] = [
     ("id", "uuid", None, "NO"),
     ("aggregatetype", "character varying", Some(255), "NO"),
@@ -74,7 +74,8 @@ async fn debezium_could_read_the_table_on_mariadb() {
 async fn messages_of_a_restored_dump_are_sent_in_order() {
     let world = TestOutbox::postgres("restored").await;
     world.commit("a1 a2").await;
-    // Simulates a restore from a dump: the row has a transaction id of another server, which is higher than any id of this server.
+    // Simulates a restore from a dump: the row has a transaction id of another server, which is higher than
+    // any id of this server.
     let restore = "update unanimo_outbox set written_by = '99999999999' where position = 1";
     world.connect().await.run(restore).await;
     world.commit("a3").await;
@@ -87,7 +88,8 @@ async fn messages_of_a_restored_dump_are_sent_in_order() {
 async fn a_large_restored_backlog_is_adopted_in_batches() {
     let world = TestOutbox::postgres("restored_backlog").await;
     world.commit("a1").await;
-    // The first message has the highest id, so it is in the last batch. The trigger simulates the statement timeout.
+    // The first message has the highest id, so it is in the last batch. The trigger simulates the statement
+    // timeout.
     let restore = "update unanimo_outbox set written_by = '100000000000'; \
          insert into unanimo_outbox (id, aggregatetype, aggregateid, type, payload, written_by) \
          select gen_random_uuid(), 'orders', 'a', 'OrderPlaced', 'a2', '99999999999' from generate_series(1, 10001); \
@@ -152,7 +154,8 @@ async fn a_backlog_is_read_past_positions_that_have_no_messages() {
     );
 }
 
-/// The start must not wait for the open transaction, which may be a branch in doubt that only the starting process can finish.
+/// The start must not wait for the open transaction, which may be a branch in doubt that only the starting
+/// process can finish.
 async fn a_process_starts_while_a_transaction_has_messages(world: TestOutbox) {
     let mut sender = world.connect().await;
     sender.run("begin").await;

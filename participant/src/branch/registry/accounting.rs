@@ -1,4 +1,5 @@
-//! Keeps the in-flight count, the index of branches in doubt and the statistics consistent with the registry's entries.
+//! Keeps the in-flight count, the index of branches in doubt and the statistics consistent with the
+//! registry's entries.
 
 use std::sync::Arc;
 

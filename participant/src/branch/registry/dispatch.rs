@@ -38,13 +38,14 @@ impl Dispatcher {
         self.tasks.token()
     }
 
-    /// Starts a call. Returns `Break` if the call has completed or the participant has stopped. After `Continue` the caller has to
-    /// [spawn](Self::spawn) the call.
+    /// Starts a call. Returns `Break` if the call has completed or the participant has stopped. After
+    /// `Continue` the caller has to [spawn](Self::spawn) the call.
     pub(super) fn start(&self, call: ResourceCall) -> ControlFlow<Option<BranchInput>, ResourceCall> {
         if self.lifecycle.check_running().is_err() {
             return ControlFlow::Break(None);
         }
-        // Runs the call in the current span, so that the service's own spans, calls and messages continue the trace.
+        // Runs the call in the current span, so that the service's own spans, calls and messages continue the
+        // trace.
         let mut call = Span::current().scope_boxed(call);
         if self.polls_inline {
             // A no-op waker suffices, because the spawned task polls a pending call again.
@@ -63,9 +64,11 @@ impl Dispatcher {
         transaction: TransactionId,
         call: impl Future<Output = ()> + Send + 'static,
     ) {
-        // The shard stays locked until the entry has the task, because the branch's next input may replace that task.
+        // The shard stays locked until the entry has the task, because the branch's next input may replace
+        // that task.
         let mut shard = shards.lock(transaction);
-        // Checks the lifecycle again: if the participant has stopped meanwhile, nothing would cancel the new task.
+        // Checks the lifecycle again: if the participant has stopped meanwhile, nothing would cancel the new
+        // task.
         if let (Ok(()), Some(entry)) = (self.lifecycle.check_running(), shard.get_mut(&transaction)) {
             entry.call = Some(CallTask {
                 task: spawn_tracked(&self.lifecycle, &self.tasks, call),

@@ -40,7 +40,8 @@ impl EffectRunner {
         }
     }
 
-    /// Executes the effects of one input in order. After an error the remaining effects must not happen (R10).
+    /// Executes the effects of one input in order. After an error the remaining effects must not happen
+    /// (R10).
     pub(super) fn execute(
         &self,
         branches: &Arc<Branches>,
@@ -164,7 +165,8 @@ impl EffectRunner {
         })
     }
 
-    /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the syncer.
+    /// The call that commits a branch. If the commit needs a `sync`, the branch gets its next input from the
+    /// syncer.
     pub(super) fn commit_call(
         &self,
         branches: &Arc<Branches>,

@@ -38,7 +38,8 @@ impl InFlightLimit {
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Updates the count after an input. `was_in_flight` is true if the branch was already counted, or a slot was just reserved for it.
+    /// Updates the count after an input. `was_in_flight` is true if the branch was already counted, or a slot
+    /// was just reserved for it.
     pub(super) fn update(&self, was_in_flight: bool, branch: &Branch) {
         match (was_in_flight, branch.is_in_flight()) {
             (true, false) => {
@@ -56,7 +57,8 @@ impl InFlightLimit {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Resolves when at most `remaining` branches are left. The bound is evaluated again after each finished branch.
+    /// Resolves when at most `remaining` branches are left. The bound is evaluated again after each finished
+    /// branch.
     pub(super) async fn drained_to(&self, remaining: impl Fn() -> usize) {
         loop {
             let mut finished = std::pin::pin!(self.finished.notified());

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use unanimo_core::participant::{Admission, MAX_AHEAD, RaiseResult, Watermark};
 use unanimo_core::{BranchInput, ParticipantId, Timestamp, TransactionId};
 use unanimo_proto::BadContext;
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 use crate::statistics::Counters;
 
@@ -38,7 +38,8 @@ impl SharedWatermark {
         }
     }
 
-    /// Applies the watermark of a coordinator's message. A lower watermark comes from a late message, and is ignored.
+    /// Applies the watermark of a coordinator's message. A lower watermark comes from a late message, and is
+    /// ignored.
     pub(super) fn raise(&self, received: Option<TransactionId>) {
         let (now, mut raise) = (self.clock.now(), RaiseResult::Late);
         self.highest.send_if_modified(|highest| {

@@ -1,4 +1,5 @@
-//! Applies the results of lookups to the branches of this process. [`CachedBranch`] decides which of them may be replaced.
+//! Applies the results of lookups to the branches of this process. [`CachedBranch`] decides which of them may
+//! be replaced.
 
 use std::sync::Arc;
 
@@ -35,13 +36,14 @@ impl LocalBranches {
         })
     }
 
-    /// Applies the watermark of the last lookup, because another process may have closed ids since the last heartbeat.
+    /// Applies the watermark of the last lookup, because another process may have closed ids since the last
+    /// heartbeat.
     pub(super) fn raise_watermark(&self) {
         self.branches.raise_watermark(self.shared.closed());
     }
 
-    /// Caches another process's ReadOnly vote. That process has released the transaction, and a new leader may repeat the Prepare here
-    /// (R6).
+    /// Caches another process's ReadOnly vote. That process has released the transaction, and a new leader
+    /// may repeat the Prepare here (R6).
     pub(super) fn remember_read_only(&self, transaction: TransactionId, request: &PrepareRequest) {
         let request_hash = request.request_hash;
         let branch = Branch::finished(transaction, Finish::ReadOnly { request_hash });

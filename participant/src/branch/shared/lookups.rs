@@ -1,5 +1,5 @@
-//! Finds the source of the answer to a coordinator's message: the shared journal, another process, or the local branch. [`route`]
-//! decides, and this module does the reads and calls.
+//! Finds the source of the answer to a coordinator's message: the shared journal, another process, or the
+//! local branch. [`route`] decides, and this module does the reads and calls.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +23,9 @@ use crate::resource_manager::CallSupervisor;
 /// Maximum concurrent lookups for messages.
 const MAX_LOOKUPS: usize = 32;
 
-/// Load shedding: maximum wait of a message for its lookup to start. Well below the coordinator's call timeout, because in a longer queue
-/// every answer would come too late, and the retries would keep the queue full.
+/// Load shedding: maximum wait of a message for its lookup to start. Well below the coordinator's call
+/// timeout, because in a longer queue every answer would come too late, and the retries would keep the queue
+/// full.
 const LOOKUP_QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The source of the answer to a message, as determined by a read of the shared journal.
@@ -50,8 +51,8 @@ pub(super) struct Lookups {
 struct MessageLookup<'a> {
     transaction: TransactionId,
     input: &'a BranchInput,
-    /// Released before the lookup waits for an operation or another process, because either may be waiting for a decision whose message is
-    /// queued for a permit.
+    /// Released before the lookup waits for an operation or another process, because either may be waiting
+    /// for a decision whose message is queued for a permit.
     permit: Option<SemaphorePermit<'a>>,
     backoff: Backoff,
     /// The cluster for which all other processes have reported that they have no unapplied decision.
@@ -187,7 +188,8 @@ impl Lookups {
         )
     }
 
-    /// Asks all other processes about an inherited promise. If one is applying the lost cluster's decision, relays its vote.
+    /// Asks all other processes about an inherited promise. If one is applying the lost cluster's decision,
+    /// relays its vote.
     async fn ask_peers<'a>(&'a self, lookup: &mut MessageLookup<'a>) -> Option<LookupStep> {
         // Another process has made the first registration; the next heartbeat returns the cluster's identity.
         let Some(current) = self.shared.identity() else {

@@ -1,13 +1,15 @@
 //! Reservations and holds, on any database.
 //!
-//! A *reservation* is a promise by an ordinary commit: the service's `reserve` runs with the insert of a row, and its `confirm` or `cancel`
-//! with the end of that row. A *hold* is a reservation for a customer before there is a transaction, such as the goods in a cart. It is a
-//! row with its operation, so any process can release it. A transaction that takes over a hold stores its id in that row, and
+//! A *reservation* is a promise by an ordinary commit: the service's `reserve` runs with the insert of a row,
+//! and its `confirm` or `cancel` with the end of that row. A *hold* is a reservation for a customer before
+//! there is a transaction, such as the goods in a cart. It is a row with its operation, so any process can
+//! release it. A transaction that takes over a hold stores its id in that row, and
 //! [`Hold`](unanimo_core::Hold) determines when it may end.
 //!
-//! This module has the order of the steps. [`steps`] runs them within one SQL transaction, and the functions here combine such
-//! transactions: after a refusal they release expired holds, and try again. An adapter supplies its database's SQL through [`Steps`], and
-//! begins and ends the SQL transactions in its [`ReservationStore`].
+//! This module has the order of the steps. [`steps`] runs them within one SQL transaction, and the functions
+//! here combine such transactions: after a refusal they release expired holds, and try again. An adapter
+//! supplies its database's SQL through [`Steps`], and begins and ends the SQL transactions in its
+//! [`ReservationStore`].
 
 pub mod steps;
 
@@ -26,7 +28,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// How long a customer's call waits for a connection.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A service with reservations, on its database. Each `try_…` method is one SQL transaction around a function of [`steps`].
+/// A service with reservations, on its database. Each `try_…` method is one SQL transaction around a function
+/// of [`steps`].
 pub trait ReservationStore: Clone + Send + Sync + 'static {
     /// The service's operation.
     type Operation: Send + Sync;
@@ -76,8 +79,8 @@ pub enum Request<O> {
     Operation(O),
     /// Takes over holds of a customer.
     Holds(BTreeSet<HoldId>),
-    /// It cannot be parsed. With a shared journal its No still needs the branch's lock, because a later version of the
-    /// service may have promised the branch.
+    /// It cannot be parsed. With a shared journal its No still needs the branch's lock, because a later
+    /// version of the service may have promised the branch.
     Malformed(BoxError),
 }
 

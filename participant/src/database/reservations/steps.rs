@@ -1,7 +1,7 @@
 //! The steps of reservations and holds within one SQL transaction.
 //!
-//! Every function locks the row of a hold before the service's method locks its own rows, so that two of them cannot deadlock. After an
-//! error or a No the caller has to roll back.
+//! Every function locks the row of a hold before the service's method locks its own rows, so that two of them
+//! cannot deadlock. After an error or a No the caller has to roll back.
 
 use std::collections::BTreeSet;
 
@@ -223,7 +223,8 @@ pub async fn release_hold<S: ReservationStore, T: Steps<S::Operation>>(
     Ok(!matches!(release, Release::Kept))
 }
 
-/// Deletes the row before the service's method runs, so that the hold does not end twice if the method itself commits.
+/// Deletes the row before the service's method runs, so that the hold does not end twice if the method itself
+/// commits.
 async fn end_hold<S: ReservationStore, T: Steps<S::Operation>>(
     steps: &mut T,
     hold: &HoldId,

@@ -7,8 +7,8 @@ use unanimo_core::participant::Watermark;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::transport::Clock;
 use unanimo_trace::FailureLog;
+use unanimo_transport::Clock;
 
 use crate::lifecycle::Lifecycle;
 use crate::peers::Peers;
@@ -23,9 +23,11 @@ pub(crate) struct SharedJournalClient {
     /// The address of this process.
     pub(super) address: String,
     pub(super) clock: Arc<dyn Clock>,
-    /// How long a shutdown waits for a forwarded message. Leaves time for its last sync, and for leaving the journal.
+    /// How long a shutdown waits for a forwarded message. Leaves time for its last sync, and for leaving the
+    /// journal.
     forwarding_grace: Duration,
-    /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise is readable.
+    /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise
+    /// is readable.
     pub(super) unreadable_promises: FailureLog,
     identity: IdentityHeader,
     progress: Mutex<Progress>,
@@ -58,8 +60,9 @@ impl SharedJournalClient {
         }
     }
 
-    /// Resolves when a shutdown stops waiting for other processes. The grace period is needed because a ReadOnly vote leaves no record in
-    /// the journal: if a forwarding process dropped that vote, a third process would vote No.
+    /// Resolves when a shutdown stops waiting for other processes. The grace period is needed because a
+    /// ReadOnly vote leaves no record in the journal: if a forwarding process dropped that vote, a third
+    /// process would vote No.
     pub(crate) async fn grace_period_ended(&self, lifecycle: &Lifecycle) {
         lifecycle.stopping().await;
         tokio::time::sleep(self.forwarding_grace).await;
@@ -83,7 +86,8 @@ impl SharedJournalClient {
                 ..Witness::default()
             };
         }
-        // Updates the peers before the identity, so that no vote for a new cluster relies on an older list of processes.
+        // Updates the peers before the identity, so that no vote for a new cluster relies on an older list of
+        // processes.
         self.peers.note_heartbeat(state, &self.address);
         if state.identity.is_some() {
             self.identity.set(state.identity);

@@ -1,5 +1,5 @@
-//! The outcomes that one process of a shared journal remembers. They are hints: the database has the marks of commits, and a tombstone may
-//! be lost (R4).
+//! The outcomes that one process of a shared journal remembers. They are hints: the database has the marks of
+//! commits, and a tombstone may be lost (R4).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Runs the work of a branch up to its promise in the shared journal, and reads the journal. [`JournaledBranch`] draws the conclusions from
-//! each read.
+//! Runs the work of a branch up to its promise in the shared journal, and reads the journal.
+//! [`JournaledBranch`] draws the conclusions from each read.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::resource_error::OtherHolder;
 use crate::resource_manager::{PrepareAttempt, truncate_reason};
 use crate::shared_journal::{Lookup, Promise};
 
-/// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the transaction locked, and the
-/// resource manager holds nothing.
+/// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the
+/// transaction locked, and the resource manager holds nothing.
 const LOCKED: &[u8] = b"\0unanimo-participant locked";
 
 /// Poll interval while another process works on a transaction.
@@ -34,7 +34,8 @@ pub(crate) const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 const HOLDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl DatabaseJournal {
-    /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None if the participant stops.
+    /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None
+    /// if the participant stops.
     pub(super) async fn prepare_and_promise(
         &self,
         transaction: TransactionId,
@@ -70,8 +71,8 @@ impl DatabaseJournal {
         }
     }
 
-    /// Requests the vote from the holder, the process that is already handling the same Prepare, so that no process promises a branch that
-    /// another has refused. `Some(None)` if the vote is still unknown.
+    /// Requests the vote from the holder, the process that is already handling the same Prepare, so that no
+    /// process promises a branch that another has refused. `Some(None)` if the vote is still unknown.
     async fn ask_holder(
         &self,
         transaction: TransactionId,
@@ -95,8 +96,8 @@ impl DatabaseJournal {
         Some(self.find_readable(transaction).await?.into_resolution())
     }
 
-    /// Forwards a message to the process that holds the branch. None if the call fails, if that process loses the branch without
-    /// answering, or if the participant stops.
+    /// Forwards a message to the process that holds the branch. None if the call fails, if that process loses
+    /// the branch without answering, or if the participant stops.
     pub(crate) async fn forward_to_holder(
         &self,
         address: &str,
@@ -129,7 +130,8 @@ impl DatabaseJournal {
         }
     }
 
-    /// Passes the first operation of an interactive transaction to the resource manager. None if the participant stops.
+    /// Passes the first operation of an interactive transaction to the resource manager. None if the
+    /// participant stops.
     pub(super) async fn join_and_lock(
         &self,
         transaction: TransactionId,
@@ -141,7 +143,8 @@ impl DatabaseJournal {
         }
     }
 
-    /// Passes a further operation to the resource manager. If the earlier ones were all read-only, it releases their lock first.
+    /// Passes a further operation to the resource manager. If the earlier ones were all read-only, it
+    /// releases their lock first.
     pub(super) async fn extend_joined(
         &self,
         transaction: TransactionId,
@@ -157,7 +160,8 @@ impl DatabaseJournal {
         }
     }
 
-    /// Locks a transaction that this process has joined with read-only operations. None if the participant stops.
+    /// Locks a transaction that this process has joined with read-only operations. None if the participant
+    /// stops.
     async fn lock(&self, transaction: TransactionId) -> Option<Resolution> {
         let call = async {
             match self.shared.journal.lock(transaction).await {
@@ -176,7 +180,8 @@ impl DatabaseJournal {
         Some(Resolution::NoWithHolds { reason, redo })
     }
 
-    /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant stops.
+    /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant
+    /// stops.
     async fn unlock(&self, transaction: TransactionId) -> Option<Result<(), String>> {
         let call = async { self.shared.journal.unlock(transaction).await };
         Some(match self.supervisor.attempt(transaction, "unlock", call).await {
@@ -240,8 +245,8 @@ impl DatabaseJournal {
         })
     }
 
-    /// As [`find`](Self::find), but waits until the deadline while another process works on the branch, because that process may be
-    /// writing its promise.
+    /// As [`find`](Self::find), but waits until the deadline while another process works on the branch,
+    /// because that process may be writing its promise.
     async fn find_after_holder(
         &self,
         transaction: TransactionId,
@@ -258,7 +263,8 @@ impl DatabaseJournal {
         }
     }
 
-    /// As [`find`](Self::find), but waits until a newer version has finished a promise that this one cannot read.
+    /// As [`find`](Self::find), but waits until a newer version has finished a promise that this one cannot
+    /// read.
     async fn find_readable(&self, transaction: TransactionId) -> Option<JournaledBranch> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
@@ -313,8 +319,8 @@ fn promise_of(shared: &SharedJournalClient, request: PrepareRequest) -> Prepared
     request.into_promise(Bytes::new(), shared.clock.now())
 }
 
-/// Decodes a promise. None if a newer software version wrote the record, which can happen because processes of two versions may share the
-/// journal.
+/// Decodes a promise. None if a newer software version wrote the record, which can happen because processes
+/// of two versions may share the journal.
 fn read_promise(
     shared: &SharedJournalClient,
     transaction: TransactionId,
@@ -325,7 +331,8 @@ fn read_promise(
         Ok((prepared, identity)) => Some(SharedPromise {
             prepared,
             witness,
-            // If an earlier version's promise counted as inherited, every failover during an upgrade would wait for the dead process.
+            // If an earlier version's promise counted as inherited, every failover during an upgrade would
+            // wait for the dead process.
             identity: identity.or_else(|| shared.identity()),
         }),
         Err(error) => {

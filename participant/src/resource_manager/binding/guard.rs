@@ -1,4 +1,5 @@
-//! Checks the binding before recovery, and advances it after the registration, periodically, and at a shutdown.
+//! Checks the binding before recovery, and advances it after the registration, periodically, and at a
+//! shutdown.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,7 +25,8 @@ enum BindingState {
     Bound { binding: Binding, commits: u64 },
 }
 
-/// Stops the participant if its database does not match its folder. Methods return None if the participant stops.
+/// Stops the participant if its database does not match its folder. Methods return None if the participant
+/// stops.
 pub(crate) struct BindingGuard {
     options: Arc<ParticipantOptions>,
     table: Arc<dyn BindingTable>,
@@ -61,7 +63,8 @@ impl BindingGuard {
         }
     }
 
-    /// Compares the file with the row. Precedes recovery, which kills the sessions that have this participant's name.
+    /// Compares the file with the row. Precedes recovery, which kills the sessions that have this
+    /// participant's name.
     pub(crate) async fn check(&self) -> Option<()> {
         let binding = self
             .stop_on_error(self.file.read().await)?
@@ -77,12 +80,13 @@ impl BindingGuard {
         Some(())
     }
 
-    /// Makes the first advance. Call it only after the cluster has confirmed the folder, because a folder that it refuses must not claim
-    /// the database.
+    /// Makes the first advance. Call it only after the cluster has confirmed the folder, because a folder
+    /// that it refuses must not claim the database.
     pub(crate) async fn bind(&self) -> Option<()> {
         let mut state = self.state.lock().await;
         if let BindingState::Checked(binding) = *state {
-            // Makes the folder's id durable first. Otherwise, after a crash, the participant would not recognise the folder's row.
+            // Makes the folder's id durable first. Otherwise, after a crash, the participant would not
+            // recognise the folder's row.
             if binding.is_unbound() {
                 self.stop_on_error(self.file.write(binding).await)?;
             }
@@ -99,7 +103,8 @@ impl BindingGuard {
         }
     }
 
-    /// Advances if a branch has committed since the last advance. During a shutdown it makes only one attempt.
+    /// Advances if a branch has committed since the last advance. During a shutdown it makes only one
+    /// attempt.
     pub(crate) async fn advance_after_commits(&self) -> Option<()> {
         let mut state = self.state.lock().await;
         self.lifecycle.check_running().ok()?;
@@ -123,8 +128,8 @@ impl BindingGuard {
         Some(BindingState::Bound { binding, commits })
     }
 
-    /// Makes one attempt to write to the database, and returns whether it is the folder's and has taken the write. Only the database's
-    /// version rises, as when a crash interrupts an advance.
+    /// Makes one attempt to write to the database, and returns whether it is the folder's and has taken the
+    /// write. Only the database's version rises, as when a crash interrupts an advance.
     pub(crate) async fn try_write(&self) -> bool {
         match self.first_bound.get() {
             Some(binding) => {
@@ -143,8 +148,8 @@ impl BindingGuard {
             .await
     }
 
-    /// Whether a Yes of the resource manager has left no promise in the database, as happens if a wrapper does not forward `vote`. Asks
-    /// only until the database has shown one promise.
+    /// Whether a Yes of the resource manager has left no promise in the database, as happens if a wrapper
+    /// does not forward `vote`. Asks only until the database has shown one promise.
     pub(crate) async fn is_empty_yes(&self, transaction: TransactionId) -> Option<bool> {
         if self.has_seen_promise.load(Ordering::Relaxed) {
             return Some(false);

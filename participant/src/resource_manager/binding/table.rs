@@ -28,8 +28,9 @@ impl Binding {
         self.version == 0
     }
 
-    /// The SQL of [`BindingTable::advance`], for one SQL transaction. It returns `folder` and `version`. `owner` is `CLUSTER/NAME`, and
-    /// `keep_existing` is the dialect's clause that makes an insert leave an existing row unchanged.
+    /// The SQL of [`BindingTable::advance`], for one SQL transaction. It returns `folder` and `version`.
+    /// `owner` is `CLUSTER/NAME`, and `keep_existing` is the dialect's clause that makes an insert leave an
+    /// existing row unchanged.
     #[doc(hidden)]
     #[must_use]
     pub fn advance_sql(self, owner: &str, keep_existing: &str) -> String {
@@ -68,8 +69,8 @@ impl Binding {
         }
     }
 
-    /// Returns the database's row if it matches this binding of a folder. A higher version matches, because a crash may come between the
-    /// two writes, and the cluster refuses an old copy of the folder.
+    /// Returns the database's row if it matches this binding of a folder. A higher version matches, because a
+    /// crash may come between the two writes, and the cluster refuses an old copy of the folder.
     pub(super) fn compare(self, row: Option<Self>) -> Result<Self, BindingMismatch> {
         match row {
             None => Err(BindingMismatch::Missing),
@@ -103,18 +104,20 @@ pub(super) enum BindingMismatch {
     OldCopy { found: i64, expected: i64 },
 }
 
-/// The checks of a database that belongs to a data folder: the participant's row in the table of bindings, and the promises that the
-/// folder's journal relies on.
+/// The checks of a database that belongs to a data folder: the participant's row in the table of bindings,
+/// and the promises that the folder's journal relies on.
 pub trait BindingTable: Send + Sync + 'static {
-    /// Creates the table if it is missing, and reads the row. Must not end sessions, which may belong to another folder's process.
-    /// [`ResourceError::Failed`] means that the database user may not create or use the table.
+    /// Creates the table if it is missing, and reads the row. Must not end sessions, which may belong to
+    /// another folder's process. [`ResourceError::Failed`] means that the database user may not create or use
+    /// the table.
     fn open(&self) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>>;
 
-    /// Durably raises the row's version if the row matches the folder's binding, and returns the row, changed or not. Inserts a missing
-    /// row only for version 0. Returns None if the table is missing, as after the restore of an old backup.
+    /// Durably raises the row's version if the row matches the folder's binding, and returns the row, changed
+    /// or not. Inserts a missing row only for version 0. Returns None if the table is missing, as after the
+    /// restore of an old backup.
     fn advance(&self, binding: Binding) -> BoxFuture<'_, Result<Option<Binding>, ResourceError>>;
 
-    /// Whether the database has neither the promise of a transaction nor its commit, as after a rollback by hand. The participant asks
-    /// before it repeats a Yes.
+    /// Whether the database has neither the promise of a transaction nor its commit, as after a rollback by
+    /// hand. The participant asks before it repeats a Yes.
     fn is_promise_lost(&self, transaction: TransactionId) -> BoxFuture<'_, Result<bool, ResourceError>>;
 }

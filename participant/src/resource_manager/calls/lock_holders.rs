@@ -14,8 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_HOLDERS: usize = 16;
 
 impl ResourceCalls {
-    /// Asks the resource manager for the holders of the locks that a transaction's running call waits for. Empty after an error or the
-    /// timeout.
+    /// Asks the resource manager for the holders of the locks that a transaction's running call waits for.
+    /// Empty after an error or the timeout.
     pub(crate) async fn lock_holders(&self, transaction: TransactionId) -> Vec<LockHolder> {
         let call = async { self.manager.lock_holders(transaction).await };
         let asked = timeout(

@@ -1,5 +1,5 @@
-//! Power fails at every disk operation, and the branch table loses recent writes: a start from the bookmark has the same result
-//! as a full replay.
+//! Power fails at every disk operation, and the branch table loses recent writes: a start from the bookmark
+//! has the same result as a full replay.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,8 +80,8 @@ fn wait<T, E>(writer: &mut Writer, waiting: impl Future<Output = Result<T, E>>) 
     }
 }
 
-/// Runs one generation. Some branches stay prepared for one or two more generations, some are aborted before they prepare, and old ones are
-/// closed and forgotten.
+/// Runs one generation. Some branches stay prepared for one or two more generations, some are aborted before
+/// they prepare, and old ones are closed and forgotten.
 fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Option<()> {
     let (options, has) = (options(), |phase| GENERATIONS[number as usize].contains(&phase));
     let branches = BranchTable::new(Arc::new(table.clone()));

@@ -140,8 +140,8 @@ async fn a_late_commit_of_a_closed_transaction_is_acknowledged() {
     assert_eq!(process.statistics().violations, 0);
 }
 
-/// Another process may have committed the transaction, and deleted its mark. No heartbeat has reported the watermark yet, and the lookup
-/// may fail.
+/// Another process may have committed the transaction, and deleted its mark. No heartbeat has reported the
+/// watermark yet, and the lookup may fail.
 #[tokio::test]
 async fn a_missing_promise_of_a_closed_transaction_is_reported_as_possibly_committed() {
     let (forgotten, below) = (transaction(2), transaction(3));

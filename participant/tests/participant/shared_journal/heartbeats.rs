@@ -90,7 +90,8 @@ async fn heartbeats_continue_while_the_disk_stalls() {
     let journal = Journal::new();
     let (_participant, _peer) = start(&coordinator, journal.clone()).await;
     let _stalled = journal.disk.lock().await;
-    // The next heartbeat finds another process, and syncs the journal before it registers the new list of addresses.
+    // The next heartbeat finds another process, and syncs the journal before it registers the new list of
+    // addresses.
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
@@ -107,7 +108,8 @@ async fn heartbeats_continue_while_no_coordinator_answers() {
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
-    // Each attempt to register begins with a heartbeat, and further heartbeats follow while the attempt waits.
+    // Each attempt to register begins with a heartbeat, and further heartbeats follow while the attempt
+    // waits.
     let beating = async {
         held.begun().await;
         let mut before = heartbeats();

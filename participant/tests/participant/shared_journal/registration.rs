@@ -40,8 +40,8 @@ async fn a_confirmation_is_stale_after_another_server_restart() {
     assert!(!participant.statistics().registered);
 }
 
-/// The process retries a refused registration, because a single node may be misconfigured. It stops once every node refuses its
-/// connections.
+/// The process retries a refused registration, because a single node may be misconfigured. It stops once
+/// every node refuses its connections.
 #[tokio::test]
 async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
     let coordinator = FakeCoordinator::start();

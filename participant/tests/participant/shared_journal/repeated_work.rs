@@ -1,4 +1,5 @@
-//! A repeated call reaches a process after another one has promised the transaction. The repeated work must not determine an answer.
+//! A repeated call reaches a process after another one has promised the transaction. The repeated work must
+//! not determine an answer.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use unanimo_core::table::Witness;
 use unanimo_core::{PromiseState, Timestamp, TransactionId, Vote};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Participant, Parts};
-use unanimo_proto::transport::Clock;
 use unanimo_proto::{ErrorReason, PrepareMessage};
+use unanimo_transport::Clock;
 
 use super::{Journal, options, start_with};
 use crate::join::{commit, join, prepare, vote};

@@ -1,4 +1,5 @@
-//! A restored cluster replaces a lost one. The processes adopt its identity, and report the decisions that any of them has received.
+//! A restored cluster replaces a lost one. The processes adopt its identity, and report the decisions that
+//! any of them has received.
 
 use std::fmt::Debug;
 use std::pin::{Pin, pin};
@@ -26,8 +27,8 @@ const RESTORED: ClusterIdentity = ClusterIdentity::from_u128(2);
 
 /// Sends Commits with the identity of a restored cluster until the process has adopted that identity.
 async fn until_adopted(peer: &Peer) {
-    // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether the process has adopted the
-    // identity.
+    // The transaction is unknown, so the process refuses the Commit in any case. The reason shows whether the
+    // process has adopted the identity.
     let refused = async || {
         reason(
             &peer
@@ -133,7 +134,8 @@ impl Process {
         Self { peer, journal }
     }
 
-    /// Asserts that a call stays unanswered for more heartbeats than are needed to complete the list of processes.
+    /// Asserts that a call stays unanswered for more heartbeats than are needed to complete the list of
+    /// processes.
     async fn assert_pending(&self, call: Pin<&mut impl Future<Output: Debug>>) {
         let count = || self.journal.heartbeats.load(Ordering::Relaxed);
         let until = count() + 6;

@@ -10,11 +10,11 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{AbortReason, Decision, TransactionId};
-use unanimo_proto::exchange::{Answers, Initiators};
-use unanimo_proto::transport::{Acceptor, Credentials};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
 use unanimo_proto::v1::register_request::Purpose;
 use unanimo_proto::{ErrorReason, InquiryAnswer, Outcome, refusal, tls_required, transaction_from_wire, v1};
+use unanimo_transport::exchange::{Answers, Initiators};
+use unanimo_transport::{Acceptor, Credentials};
 
 use super::world::CLUSTER;
 

@@ -5,8 +5,9 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// A second subscriber, which discards its output. While only one subscriber exists, `tracing` lets the first thread that reaches a log
-/// statement decide whether that statement is ever logged, and that thread may have no subscriber.
+/// A second subscriber, which discards its output. While only one subscriber exists, `tracing` lets the first
+/// thread that reaches a log statement decide whether that statement is ever logged, and that thread may have
+/// no subscriber.
 static SECOND: LazyLock<tracing::Dispatch> =
     LazyLock::new(|| tracing::Dispatch::new(tracing_subscriber::fmt().with_writer(io::sink).finish()));
 

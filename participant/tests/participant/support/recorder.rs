@@ -31,10 +31,11 @@ fn all() -> TransactionId {
     transaction(0)
 }
 
-/// A resource manager that records its calls, and every call that violates the contract. Its durable commits survive a crash, its holds do
-/// not. The operation determines the answer: `yes…`, `kept`, `no …`, `read`, `panic`, `panic early`, `unavailable`, `broken`,
-/// `large <bytes>`. The operation `vote <answer>` takes holds, and makes the later `vote` call return that answer: `grown` is a Yes with a
-/// longer redo, and the other answers mean the same as the operations of the same name.
+/// A resource manager that records its calls, and every call that violates the contract. Its durable commits
+/// survive a crash, its holds do not. The operation determines the answer: `yes…`, `kept`, `no …`, `read`,
+/// `panic`, `panic early`, `unavailable`, `broken`, `large <bytes>`. The operation `vote <answer>` takes
+/// holds, and makes the later `vote` call return that answer: `grown` is a Yes with a longer redo, and the
+/// other answers mean the same as the operations of the same name.
 #[derive(Clone)]
 pub(crate) struct Recorder {
     state: Arc<Mutex<State>>,

@@ -14,15 +14,15 @@ use unanimo_journal::SimulatedDisk;
 use unanimo_participant::{
     DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, StartError, StartOptions,
 };
-use unanimo_proto::exchange::{Participants, StreamClient};
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::transport::{Clock, TcpConnector};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::{
     ErrorReason, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, settled_by_operator, v1,
 };
 use unanimo_table::MemoryTable;
+use unanimo_transport::exchange::{Participants, StreamClient};
+use unanimo_transport::{Clock, TcpConnector};
 
 use super::{FakeCoordinator, Recorder};
 

@@ -15,11 +15,12 @@ pub(crate) enum Branch {
     Held(Session, Bytes),
     /// A call is running.
     Working,
-    /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The server may still execute the
-    /// last statement, such as a commit or `XA PREPARE`, on the connection with this id.
+    /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The
+    /// server may still execute the last statement, such as a commit or `XA PREPARE`, on the connection with
+    /// this id.
     Interrupted(u32),
-    /// The branch has voted Yes. An XA branch stays on the connection that prepared it until other operations need that
-    /// connection.
+    /// The branch has voted Yes. An XA branch stays on the connection that prepared it until other operations
+    /// need that connection.
     Promised(Option<Session>),
     /// A promise that is being rolled back. The server may have completed the rollback already.
     RollingBack(Option<Session>),
@@ -31,7 +32,8 @@ pub(crate) enum Branch {
 #[derive(Clone, Default)]
 pub(crate) struct Branches(Arc<Mutex<HashMap<TransactionId, Branch>>>);
 
-/// Drop guard of a running call: marks the branch as interrupted if it is dropped before [`finish`](Self::finish).
+/// Drop guard of a running call: marks the branch as interrupted if it is dropped before
+/// [`finish`](Self::finish).
 pub(crate) struct Call {
     branches: Branches,
     transaction: TransactionId,
@@ -143,7 +145,8 @@ impl Branches {
 }
 
 impl Call {
-    /// Ends the call, and stores the new state of the branch. Pass `None` if the branch has neither locks nor changes.
+    /// Ends the call, and stores the new state of the branch. Pass `None` if the branch has neither locks nor
+    /// changes.
     pub(crate) fn finish(mut self, branch: Option<Branch>) {
         self.connection = None;
         match branch {

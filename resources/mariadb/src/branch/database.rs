@@ -1,5 +1,5 @@
-//! The common part of reservations and XA branches: the pools and their SQL transactions, takeover from earlier runs, and marks (rows that
-//! prove that a branch was committed).
+//! The common part of reservations and XA branches: the pools and their SQL transactions, takeover from
+//! earlier runs, and marks (rows that prove that a branch was committed).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,8 @@ use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::table;
 
-/// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an instant.
+/// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an
+/// instant.
 const MAX_TIMEOUT: Duration = Duration::from_secs(YEAR as u64);
 
 /// The lock timeouts of the connections for decisions and holds.
@@ -53,8 +54,8 @@ pub(crate) struct Database {
     branches: Branches,
     /// Connections for operations.
     operations: Pool,
-    /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every connection while they wait
-    /// for locks that only a decision releases.
+    /// Connections for decisions. A pool shared with operations could deadlock: operations could occupy every
+    /// connection while they wait for locks that only a decision releases.
     finishing: Pool,
     /// Used only with reservations.
     decision_queue: DecisionQueue,
@@ -79,8 +80,8 @@ impl Database {
         let [lock, idle] = [options.lock_timeout, options.idle_timeout]
             .map(|timeout| timeout.min(MAX_TIMEOUT).as_secs_f64().ceil() as u64);
         let flavor = names.flavor;
-        // Autocommit is off because a deadlock ends the SQL transaction, and autocommit would then commit each later statement of the
-        // operation.
+        // Autocommit is off because a deadlock ends the SQL transaction, and autocommit would then commit
+        // each later statement of the operation.
         let operations = format!(
             "set autocommit = 0, {}, {}",
             flavor.lock_timeouts(lock),
@@ -88,15 +89,16 @@ impl Database {
         );
         // Without autocommit, the server refuses to end an XA branch that another connection has prepared.
         let autocommit = u8::from(matches!(promises, Promises::Prepared));
-        // The idle timeout releases the row locks if this machine fails. Holds keep the server's isolation level, because they run the same
-        // `reserve` as operations, which may rely on gap locks.
+        // The idle timeout releases the row locks if this machine fails. Holds keep the server's isolation
+        // level, because they run the same `reserve` as operations, which may rely on gap locks.
         let holds = format!(
             "set autocommit = {autocommit}, {DECISION_LOCK_TIMEOUTS}, {}",
             flavor.idle_timeout(TIMEOUT.as_secs())
         );
         // Read committed takes no gap locks, which would block other reservations.
         let finishing = format!("{holds}; set session transaction isolation level read committed");
-        // After a stray commit or rollback a method can write nothing more. In an XA branch the server refuses such an end.
+        // After a stray commit or rollback a method can write nothing more. In an XA branch the server
+        // refuses such an end.
         let access = match promises {
             Promises::Reserved => READ_ONLY_SESSION,
             Promises::Prepared => "do 0",
@@ -218,7 +220,8 @@ impl Database {
                 return Ok(None);
             };
             self.decision_queue.admit_reservation(queue_deadline).await?;
-            // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors` interrupted handshakes.
+            // The deadline does not interrupt a login: the server blocks a host after `max_connect_errors`
+            // interrupted handshakes.
             let leased = self.operations.lease(permit, remaining).await;
             let lease = leased.map_err(unavailable)?;
             let is_new = lease.is_new;
@@ -239,7 +242,8 @@ impl Database {
         Ok(session)
     }
 
-    /// Runs idempotent statements that leave no transaction open. Returns the rows of the only query among them.
+    /// Runs idempotent statements that leave no transaction open. Returns the rows of the only query among
+    /// them.
     pub(crate) async fn execute<R: FromRow + Send + 'static>(
         &self,
         statements: &str,
@@ -249,7 +253,8 @@ impl Database {
         Ok(rows)
     }
 
-    /// Like [`begin_finishing`](Self::begin_finishing), and returns the rows of the only query among the statements.
+    /// Like [`begin_finishing`](Self::begin_finishing), and returns the rows of the only query among the
+    /// statements.
     pub(crate) async fn finish_reading<R: FromRow + Send + 'static>(
         &self,
         start: &str,
@@ -266,7 +271,8 @@ impl Database {
         self.begin_on(&self.holds, start).await
     }
 
-    /// Begins an SQL transaction on a connection of this pool, with idempotent statements. Returns the rows of the only query among them.
+    /// Begins an SQL transaction on a connection of this pool, with idempotent statements. Returns the rows
+    /// of the only query among them.
     async fn begin_on<R: FromRow + Send + 'static>(
         &self,
         pool: &Pool,
@@ -281,7 +287,8 @@ impl Database {
             let lease = match pool.lease(permit, TIMEOUT).await {
                 Ok(lease) => lease,
                 Err(error) => {
-                    // Idle connections of the other pools would otherwise starve decisions until the server's `wait_timeout`.
+                    // Idle connections of the other pools would otherwise starve decisions until the server's
+                    // `wait_timeout`.
                     if error.is_connection_limit() {
                         self.close_spare_connections();
                     }
@@ -316,7 +323,8 @@ impl Database {
         self.roll_back_reading::<Row>(session, statements).await.map(drop)
     }
 
-    /// Like [`roll_back`](Self::roll_back), and returns the rows of the only query among the statements. None if they failed.
+    /// Like [`roll_back`](Self::roll_back), and returns the rows of the only query among the statements. None
+    /// if they failed.
     pub(crate) async fn roll_back_reading<R: FromRow + Send + 'static>(
         &self,
         session: Session,
@@ -340,8 +348,8 @@ impl Database {
         }
     }
 
-    /// Kills the connections of earlier runs: see [`EarlierRuns::take_over`]. Does nothing if the participant has no data folder, because
-    /// its other processes may still be running.
+    /// Kills the connections of earlier runs: see [`EarlierRuns::take_over`]. Does nothing if the participant
+    /// has no data folder, because its other processes may still be running.
     pub(crate) async fn take_over(&self) -> Result<(), ResourceError> {
         if self.names.shares_journal {
             return Ok(());
@@ -359,8 +367,8 @@ impl Database {
         self.end_connections(Some(connection)).await
     }
 
-    /// Runs [`end_connections`] on a new connection. If the pools have used up the connection limit, closes idle connections, so that the
-    /// caller's retry can connect.
+    /// Runs [`end_connections`] on a new connection. If the pools have used up the connection limit, closes
+    /// idle connections, so that the caller's retry can connect.
     async fn end_connections(&self, only: Option<u32>) -> Result<(), ResourceError> {
         let connection = self.target.connect().await.map_err(|error| {
             if error.is_connection_limit() {
@@ -386,7 +394,8 @@ impl Database {
         Ok(())
     }
 
-    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the promise itself.
+    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the
+    /// promise itself.
     pub(crate) async fn restore(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         self.take_over().await?;
         self.branches.insert_earlier(transaction);
@@ -394,7 +403,8 @@ impl Database {
         Ok(())
     }
 
-    /// All prepared XA branches of the participant at the server, each with the incarnation that has prepared it.
+    /// All prepared XA branches of the participant at the server, each with the incarnation that has prepared
+    /// it.
     pub(crate) async fn recover(&self) -> Result<Vec<(TransactionId, Incarnation)>, ResourceError> {
         let session = self.begin_finishing("do 0").await?;
         let rows: Vec<(i64, usize, usize, Vec<u8>)> = try_with_timeout(session.rows("xa recover")).await?;
@@ -405,8 +415,9 @@ impl Database {
         Ok(parsed.collect())
     }
 
-    /// Whether the server has a prepared XA branch of the participant. MySQL lists branches only for a privileged user, which a service
-    /// with reservations need not be. There this probes the lock that each branch keeps on its mark, so no other call may be running.
+    /// Whether the server has a prepared XA branch of the participant. MySQL lists branches only for a
+    /// privileged user, which a service with reservations need not be. There this probes the lock that each
+    /// branch keeps on its mark, so no other call may be running.
     pub(crate) async fn has_xa_branches(&self) -> Result<bool, ResourceError> {
         if self.names.flavor == Flavor::MariaDb {
             return Ok(!self.recover().await?.is_empty());
@@ -447,8 +458,8 @@ impl Database {
         Ok(!rows.is_empty())
     }
 
-    /// Increments the commit count in the transaction's mark. This write returns only once the original commit is durable. Returns false if
-    /// there is no mark.
+    /// Increments the commit count in the transaction's mark. This write returns only once the original
+    /// commit is durable. Returns false if there is no mark.
     pub(crate) async fn rewrite_mark(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
         let key = table::key(&self.names, transaction);
         Ok(self.change(table::COUNT_COMMIT, key).await? > 0)
@@ -461,11 +472,12 @@ impl Database {
             .map(drop)
     }
 
-    /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also deletes the marks of
-    /// earlier runs.
+    /// Deletes the marks of these transactions, because no repeated commit can need them. The first call also
+    /// deletes the marks of earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         let delete_old_marks = |unfinished: Vec<TransactionId>| async move {
-            // Reads without locks first, because a `delete` with this condition would wait for the marks of prepared XA branches.
+            // Reads without locks first, because a `delete` with this condition would wait for the marks of
+            // prepared XA branches.
             let query = table::old_marks(&self.names, &unfinished, BATCH);
             loop {
                 let old: Vec<String> = self.read(&query).await?;

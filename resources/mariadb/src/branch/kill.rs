@@ -12,8 +12,8 @@ use crate::connections::deadline::{TIMEOUT, unavailable, with_timeout};
 use crate::connections::kill::{kill_connection, list_connections};
 use crate::names::Names;
 
-/// Kills one connection, or all of the participant's connections, and waits until the server has rolled back their transactions.
-/// `connection` must belong to no pool, or it would kill itself.
+/// Kills one connection, or all of the participant's connections, and waits until the server has rolled back
+/// their transactions. `connection` must belong to no pool, or it would kill itself.
 pub(super) async fn end_connections(
     mut connection: Conn,
     names: &Names,
@@ -30,8 +30,8 @@ pub(super) async fn end_connections(
             wait_until_closed(&mut connection, &ended).await?;
             // Ignores a failed disconnect, because the socket closes either way.
             let _ = connection.disconnect().await;
-            // Waits for the second step of the detach (see the `closing` module), because the ended connections may have prepared XA
-            // branches.
+            // Waits for the second step of the detach (see the `closing` module), because the ended
+            // connections may have prepared XA branches.
             sleep(DETACH_DELAY).await;
             return Ok(());
         }
@@ -50,8 +50,8 @@ pub(super) async fn end_connections(
     }
 }
 
-/// Waits until the server has closed these connections, which it does after it has released their locks. A timeout is not an error, because
-/// after a restart of the server other connections may reuse the ids.
+/// Waits until the server has closed these connections, which it does after it has released their locks. A
+/// timeout is not an error, because after a restart of the server other connections may reuse the ids.
 async fn wait_until_closed(connection: &mut Conn, ended: &[u32]) -> Result<(), ResourceError> {
     if ended.is_empty() {
         return Ok(());

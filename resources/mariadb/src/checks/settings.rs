@@ -17,7 +17,8 @@ use crate::table::IS_READ_ONLY;
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const MARIADB: (u32, u32) = (10, 6);
-/// Minimum version. Before 8.0.30 a crash could leave XA branches and the binary log at odds, and 8.0 is untested.
+/// Minimum version. Before 8.0.30 a crash could leave XA branches and the binary log at odds, and 8.0 is
+/// untested.
 const MYSQL: (u32, u32) = (8, 4);
 
 /// The user lacks a global privilege.
@@ -38,7 +39,8 @@ pub(crate) async fn with_check_timeout<T>(
     })
 }
 
-/// Checks the server for a participant with up to `connections` connections, besides those for holds, and creates missing tables.
+/// Checks the server for a participant with up to `connections` connections, besides those for holds, and
+/// creates missing tables.
 pub(crate) async fn check(
     connection: &mut Conn,
     connections: usize,
@@ -149,8 +151,8 @@ fn parse_version(version: &str) -> (u32, u32) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
-/// Warns if the server replicates from another server. This is not an error, because a primary may also be a replica: for other databases,
-/// or in bidirectional replication.
+/// Warns if the server replicates from another server. This is not an error, because a primary may also be a
+/// replica: for other databases, or in bidirectional replication.
 async fn warn_of_replication(connection: &mut Conn, flavor: Flavor) -> Result<(), ServerError> {
     let is_replica = match flavor {
         Flavor::MariaDb => {
@@ -178,14 +180,14 @@ async fn warn_of_replication(connection: &mut Conn, flavor: Flavor) -> Result<()
     Ok(())
 }
 
-/// Warns if the connection limit of the server or of the database user is too low. This is not an error, because a lightly loaded service
-/// stays below the limit.
+/// Warns if the connection limit of the server or of the database user is too low. This is not an error,
+/// because a lightly loaded service stays below the limit.
 pub(crate) async fn warn_of_connection_limits(
     connection: &mut Conn,
     connections: usize,
 ) -> Result<(), ServerError> {
-    // The session's `max_user_connections` is the account's limit, or else the server's. Zero and negative values are special, not
-    // connection counts.
+    // The session's `max_user_connections` is the account's limit, or else the server's. Zero and negative
+    // values are special, not connection counts.
     let query = "select @@max_connections, greatest(@@max_user_connections, 0)";
     let (of_server, of_user): (usize, usize) = connection.query_first(query).await?.unwrap_or_default();
     for (setting, limit) in [("max_connections", of_server), ("max_user_connections", of_user)] {

@@ -7,7 +7,8 @@ use unanimo_participant::ResourceError;
 
 use super::failure::{BoxError, Failure};
 
-/// Statement timeout, long enough for a wait for the disk. After a timeout the server may still complete the statement.
+/// Statement timeout, long enough for a wait for the disk. After a timeout the server may still complete the
+/// statement.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of a statement, or an error after [`TIMEOUT`].

@@ -1,4 +1,5 @@
-//! Classifies the errors of the server: whether a retry may succeed, and whether the server may have executed the statement.
+//! Classifies the errors of the server: whether a retry may succeed, and whether the server may have executed
+//! the statement.
 
 use std::error::Error;
 
@@ -16,11 +17,11 @@ const UNKNOWN_BRANCH: u16 = 1397;
 const WRONG_STATE: u16 = 1399;
 /// `XAER_RMERR`, with which MySQL refuses `XA RECOVER` to a user without the privilege.
 pub(crate) const XA_DENIED: u16 = 1401;
-/// A null value in a `not null` column. In the `participant` column of a promise it means that this process has lost its liveness lock, or
-/// that the transaction is closed.
+/// A null value in a `not null` column. In the `participant` column of a promise it means that this process
+/// has lost its liveness lock, or that the transaction is closed.
 const NO_PARTICIPANT: u16 = 1048;
-/// The errors after which the server has rolled back the whole transaction: a deadlock, a changed row, too many locks, and with
-/// `innodb_rollback_on_timeout` a lock timeout.
+/// The errors after which the server has rolled back the whole transaction: a deadlock, a changed row, too
+/// many locks, and with `innodb_rollback_on_timeout` a lock timeout.
 pub(crate) const MAY_ROLL_BACK: [u16; 4] = [1213, 1020, 1206, 1205];
 /// A write outside of the library's transaction, in a read-only session.
 pub(crate) const READ_ONLY: u16 = 1792;
@@ -28,7 +29,8 @@ pub(crate) const READ_ONLY: u16 = 1792;
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.
 const NO_SAVEPOINT: u16 = 1305;
-/// A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or disk space.
+/// A resource is exhausted: connections (in total or per user), prepared statements, transactions, memory or
+/// disk space.
 const EXHAUSTED: [u16; 10] = [1040, 1203, 1226, 1461, 1637, 1037, 1038, 1041, 1021, 1114];
 
 pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as \
@@ -43,8 +45,8 @@ pub(crate) enum Failure {
     Refused(String),
     /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
     Busy(String),
-    /// A statement of the shared journal has found that this process is not alive in a confirmed generation, or that the transaction is
-    /// closed.
+    /// A statement of the shared journal has found that this process is not alive in a confirmed generation,
+    /// or that the transaction is closed.
     Fenced,
     /// The operation ended its SQL transaction.
     Ended,
@@ -59,7 +61,8 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Converts an error of a service's operation. An error of the server may be anywhere in the chain of causes.
+    /// Converts an error of a service's operation. An error of the server may be anywhere in the chain of
+    /// causes.
     pub(crate) fn of_operation(error: BoxError) -> Self {
         let found = causes(&*error).find_map(|cause| Some((classify(cause)?, cause)));
         match found {
@@ -70,7 +73,8 @@ impl Failure {
         }
     }
 
-    /// Converts an error of this library's own statements, such as those that set and release the guard savepoint around an operation.
+    /// Converts an error of this library's own statements, such as those that set and release the guard
+    /// savepoint around an operation.
     pub(crate) fn of_guard(error: mysql_async::Error) -> Self {
         match code(&error) {
             Some(NO_SAVEPOINT | WRONG_STATE) => Self::Ended,
@@ -129,8 +133,8 @@ enum ErrorClass {
     Unavailable,
 }
 
-/// Classifies the cause inside an error of the driver. The driver's error itself may be missing from a chain, because wrappers such as
-/// `anyhow` and `#[error(transparent)]` forward to its cause.
+/// Classifies the cause inside an error of the driver. The driver's error itself may be missing from a chain,
+/// because wrappers such as `anyhow` and `#[error(transparent)]` forward to its cause.
 fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
     if let Some(error) = cause.downcast_ref::<ServerError>() {
         return Some(match error.code {
@@ -138,17 +142,20 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             1213 | 1020 | 1206 => ErrorClass::Busy,
             // Lock timeout, a statement that took too long or was killed.
             1205 | 1969 | 1317 => ErrorClass::Busy,
-            // MySQL's codes for `nowait`, a query that took too long, a deadlock of named locks, and a conflict in group replication.
+            // MySQL's codes for `nowait`, a query that took too long, a deadlock of named locks, and a
+            // conflict in group replication.
             3572 | 3024 | 3058 | 3101 => ErrorClass::Busy,
-            // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared statement.
+            // A migration has rebuilt a table after the transaction's snapshot, or keeps outdating a prepared
+            // statement.
             1412 | 1615 => ErrorClass::Busy,
             code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
             // A forbidden file has the same code as a read-only server.
             1290 if error.message.contains("--secure-file-priv") => ErrorClass::Refused,
-            // The server is shutting down, has killed the connection, is read-only, or is partitioned from its Galera cluster, or the
-            // result of a commit is unknown.
+            // The server is shutting down, has killed the connection, is read-only, or is partitioned from
+            // its Galera cluster, or the result of a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
-            // MySQL is in offline mode, its replication has failed a commit, or it has closed the idle connection.
+            // MySQL is in offline mode, its replication has failed a commit, or it has closed the idle
+            // connection.
             3032 | 3100 | 4031 => ErrorClass::Unavailable,
             _ => ErrorClass::Refused,
         });

@@ -12,7 +12,8 @@ use crate::names::lock_numbers;
 /// The server's error code for a `KILL` of an unknown connection id.
 const NO_CONNECTION: u16 = 1094;
 
-/// The ids of the pooled connections whose locks have this prefix. The server releases a lock only after the connection's rollback.
+/// The ids of the pooled connections whose locks have this prefix. The server releases a lock only after the
+/// connection's rollback.
 pub(crate) async fn list_connections(connection: &mut Conn, prefix: &str) -> Result<Vec<u32>, ResourceError> {
     let holder = format!("is_used_lock(concat('{prefix}', number - 1))");
     let list = format!(
@@ -23,8 +24,8 @@ pub(crate) async fn list_connections(connection: &mut Conn, prefix: &str) -> Res
     Ok(found.into_iter().flatten().collect())
 }
 
-/// Kills a connection, without waiting for its rollback. The id must have been read through `connection`, because a restarted server
-/// reuses ids.
+/// Kills a connection, without waiting for its rollback. The id must have been read through `connection`,
+/// because a restarted server reuses ids.
 pub(crate) async fn kill_connection(connection: &mut Conn, id: u32) -> Result<(), ResourceError> {
     match with_timeout(connection.query_drop(format!("kill {id}"))).await? {
         Err(error) if code(&error) != Some(NO_CONNECTION) => Err(unavailable(format!(

@@ -1,5 +1,5 @@
-//! A participant's connection pools. A connection returns to its pool only after its branch has left it, because it is reset then,
-//! and on MariaDB a reset after `XA PREPARE` loses the commit.
+//! A participant's connection pools. A connection returns to its pool only after its branch has left it,
+//! because it is reset then, and on MariaDB a reset after `XA PREPARE` loses the commit.
 
 use std::sync::Arc;
 
@@ -72,13 +72,15 @@ impl Dialer for ParticipantDialer {
 }
 
 impl PooledConnection {
-    /// Whether the connection may return to its pool. If an operation has kept a handle, it closes with the last handle instead.
+    /// Whether the connection may return to its pool. If an operation has kept a handle, it closes with the
+    /// last handle instead.
     pub(crate) fn is_reusable(&mut self) -> bool {
         Arc::get_mut(&mut self.connection).is_some_and(|connection| connection.get_mut().is_reusable())
     }
 
-    /// Restores the session's baseline in the background. The connection may return to its pool at once: it stays locked until the reset
-    /// has ended. After a failed reset its next user finds it unusable, and takes another one.
+    /// Restores the session's baseline in the background. The connection may return to its pool at once: it
+    /// stays locked until the reset has ended. After a failed reset its next user finds it unusable, and
+    /// takes another one.
     pub(crate) fn start_reset(&self, mut connection: OwnedMutexGuard<CheckedConnection>) {
         let (id, restore) = (
             self.id,

@@ -1,8 +1,8 @@
 //! An open SQL transaction that is lent to a service's methods.
 //!
-//! Outside of XA the server cannot keep a method from ending the transaction, so a guard detects that, and the read-only session
-//! refuses later writes. Whatever a method changes in the session reaches neither the library's statements nor the next transaction:
-//! see [`Baseline`](unanimo_sql::mariadb::baseline::Baseline).
+//! Outside of XA the server cannot keep a method from ending the transaction, so a guard detects that, and
+//! the read-only session refuses later writes. Whatever a method changes in the session reaches neither the
+//! library's statements nor the next transaction: see [`Baseline`](unanimo_sql::mariadb::baseline::Baseline).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,16 +20,19 @@ use crate::flavor::Flavor;
 
 pub(crate) use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
 
-/// Begins an SQL transaction with its guard. Only such a transaction may write in the read-only sessions of reservations.
+/// Begins an SQL transaction with its guard. Only such a transaction may write in the read-only sessions of
+/// reservations.
 pub(crate) const BEGIN: &str = "start transaction read write; savepoint unanimo_guard";
-/// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks of `LOCK TABLES` survive a
-/// plain rollback, and would stay on the idle connection.
+/// Rolls back an SQL transaction in which a service's method has run. Also unlocks tables, because the locks
+/// of `LOCK TABLES` survive a plain rollback, and would stay on the idle connection.
 pub(crate) const ROLLBACK: &str = "rollback; unlock tables";
-/// Counts the statements that have begun or committed a transaction since the last reset, also within stored procedures. After the server's
-/// own rollback, which removes the guard, nothing else shows an earlier commit.
+/// Counts the statements that have begun or committed a transaction since the last reset, also within stored
+/// procedures. After the server's own rollback, which removes the guard, nothing else shows an earlier
+/// commit.
 const COUNT_BOUNDARIES: &str = "show session status where variable_name in ('Com_begin', 'Com_commit')";
 
-/// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch is prepared.
+/// An open SQL transaction. Dropping it closes the connection, and the server rolls back, unless the branch
+/// is prepared.
 pub(crate) struct Session {
     lease: Lease,
     /// Whether a method has run since the library last restored the database and the role.
@@ -55,7 +58,8 @@ impl Session {
         Ok((session, rows))
     }
 
-    /// Runs a service's method in the SQL transaction. An error in a result that the method leaves unread counts as the method's error.
+    /// Runs a service's method in the SQL transaction. An error in a result that the method leaves unread
+    /// counts as the method's error.
     pub(crate) async fn lend<T, F: Future<Output = Result<T, BoxError>>>(
         &self,
         transaction: TransactionId,
@@ -84,8 +88,9 @@ impl Session {
         Err(Failure::of_operation(error))
     }
 
-    /// Replaces the refusal of a `reserve` if it has ended its SQL transaction first, as a helper with its own `BEGIN` and `COMMIT` does.
-    /// The refusal would report a clean abort, or invite a retry that repeats the committed changes.
+    /// Replaces the refusal of a `reserve` if it has ended its SQL transaction first, as a helper with its
+    /// own `BEGIN` and `COMMIT` does. The refusal would report a clean abort, or invite a retry that repeats
+    /// the committed changes.
     pub(crate) async fn check_refusal(&self, failure: Failure) -> Failure {
         if !matches!(failure, Failure::Refused(_) | Failure::Busy(_)) {
             return failure;
@@ -165,8 +170,9 @@ impl Session {
         }
     }
 
-    /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise, with snapshot isolation,
-    /// MariaDB rolls back if a row has changed since the transaction's first query (error 1020).
+    /// A setting for `set statement` that makes the statement lock the latest version of each row. Otherwise,
+    /// with snapshot isolation, MariaDB rolls back if a row has changed since the transaction's first query
+    /// (error 1020).
     pub(crate) fn latest_rows(&self) -> &'static str {
         match self.lease.flavor == Flavor::MariaDb && has_snapshot_isolation(self.lease.version) {
             true => "innodb_snapshot_isolation = off, ",
@@ -190,8 +196,9 @@ impl Session {
         self.lease.permit()
     }
 
-    /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. Resets a session that was lent, and one in
-    /// which a `reserve` may run next, so that [`COUNT_BOUNDARIES`] counts from zero.
+    /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. Resets a
+    /// session that was lent, and one in which a `reserve` may run next, so that [`COUNT_BOUNDARIES`] counts
+    /// from zero.
     pub(crate) fn end(mut self) {
         if self.lease.is_reusable()
             && let Ok(connection) = self.connection()
@@ -215,8 +222,9 @@ impl Session {
     }
 }
 
-/// Replaces each `?` by its value, and repeats the values if several statements need them. The library's values are ids, names and
-/// hexadecimal digits, which read the same in every `sql_mode`. Prepared statements would not outlast the next reset.
+/// Replaces each `?` by its value, and repeats the values if several statements need them. The library's
+/// values are ids, names and hexadecimal digits, which read the same in every `sql_mode`. Prepared statements
+/// would not outlast the next reset.
 pub(crate) fn with_literals(sql: &str, values: Params) -> String {
     let Params::Positional(values) = values else {
         return sql.to_owned();

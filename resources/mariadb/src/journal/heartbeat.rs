@@ -1,4 +1,5 @@
-//! Heartbeats, on the connection that holds the liveness lock of this process. The first heartbeat begins or joins a generation.
+//! Heartbeats, on the connection that holds the liveness lock of this process. The first heartbeat begins or
+//! joins a generation.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -13,8 +14,9 @@ use crate::connections::connection::Target;
 use crate::connections::failure::BoxError;
 use crate::names::Names;
 
-/// With read committed each statement sees the latest commits, even after it has waited for a lock. The connection has to outlast the
-/// interval between heartbeats, because closing it releases the liveness lock, which may end the generation.
+/// With read committed each statement sees the latest commits, even after it has waited for a lock. The
+/// connection has to outlast the interval between heartbeats, because closing it releases the liveness lock,
+/// which may end the generation.
 const SETTINGS: &str = "set autocommit = 1, innodb_lock_wait_timeout = 10, \
      wait_timeout = cast(greatest(@@wait_timeout, 60) as unsigned); set session transaction isolation level read committed";
 
@@ -26,8 +28,8 @@ pub(super) struct HeartbeatConnection {
 }
 
 impl Journal {
-    /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a generation if
-    /// the latest one has no live process.
+    /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a
+    /// generation if the latest one has no live process.
     pub(crate) async fn read_shared_state(
         &self,
         target: &Target,

@@ -1,5 +1,5 @@
-//! The processes that share a journal, as a heartbeat lists them, and the fencing of silent processes: those whose heartbeat is overdue and
-//! whose connection is idle.
+//! The processes that share a journal, as a heartbeat lists them, and the fencing of silent processes: those
+//! whose heartbeat is overdue and whose connection is idle.
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
@@ -56,7 +56,8 @@ pub(super) async fn list(connection: &mut Conn, names: &Names) -> Result<Vec<Pro
     connection.query_map(tables::processes(names), parse).await
 }
 
-/// Kills the connections of the silent processes. `connection` has listed them, and its liveness lock keeps the generation alive.
+/// Kills the connections of the silent processes. `connection` has listed them, and its liveness lock keeps
+/// the generation alive.
 pub(super) async fn fence_silent(
     connection: &mut Conn,
     names: &Names,
@@ -73,8 +74,8 @@ pub(super) async fn fence_silent(
         {
             let killed = kill_process(connection, &names.locks_of(incarnation), heartbeat).await;
             log_fencing(&names.participant, &process.address, killed);
-            // Deletes the row even if the server refuses the kill, because otherwise every heartbeat would retry the kill. A process that
-            // resumes joins again.
+            // Deletes the row even if the server refuses the kill, because otherwise every heartbeat would
+            // retry the kill. A process that resumes joins again.
             connection
                 .query_drop(tables::leave(names, &process.session))
                 .await?;
@@ -83,7 +84,8 @@ pub(super) async fn fence_silent(
     Ok(())
 }
 
-/// Returns the number of connections. Kills the heartbeat connection last, so that another process can retry an interrupted call.
+/// Returns the number of connections. Kills the heartbeat connection last, so that another process can retry
+/// an interrupted call.
 async fn kill_process(connection: &mut Conn, locks: &str, heartbeat: u32) -> Result<usize, ResourceError> {
     let mut ids = list_connections(connection, locks).await?;
     ids.push(heartbeat);

@@ -11,11 +11,12 @@ use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
 use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 
-/// Whether a connection in the process list was active in the last five seconds; MySQL counts whole seconds. Without a heartbeat for so
-/// long a process counts as dead. A live process sends one every second.
+/// Whether a connection in the process list was active in the last five seconds; MySQL counts whole seconds.
+/// Without a heartbeat for so long a process counts as dead. A live process sends one every second.
 const IS_RECENT: &str = "/*M! time_ms < 5000 */ /*!80000 time <= 5 */";
 
-/// Reads the participant's row. Once the generation is confirmed, the position is that of the last promise or sync.
+/// Reads the participant's row. Once the generation is confirmed, the position is that of the last promise or
+/// sync.
 pub(super) fn journal(names: &Names) -> String {
     format!(
         "select generation, if(is_confirmed, {}, position), is_confirmed, cluster_identity, closed_below \
@@ -27,8 +28,9 @@ pub(super) fn journal(names: &Names) -> String {
 
 /// An expression for the highest position, in a statement on the participant's row.
 ///
-/// The scan also reads the newer rows of other participants, unless an administrator has put `participant` first in the index, as the
-/// crate's README describes. A participant without rows skips the scan, which would read the whole table.
+/// The scan also reads the newer rows of other participants, unless an administrator has put `participant`
+/// first in the index, as the crate's README describes. A participant without rows skips the scan, which
+/// would read the whole table.
 fn highest_position(names: &Names) -> String {
     let own = of_participant(names);
     format!(
@@ -44,8 +46,9 @@ pub(super) fn create_journal(names: &Names) -> String {
     )
 }
 
-/// Reads the processes, each with the connection that holds its lock, whether that connection was active recently, and whether it is idle.
-/// The lock alone is not enough: after a power failure of the process's machine, the server may keep the connection open for hours.
+/// Reads the processes, each with the connection that holds its lock, whether that connection was active
+/// recently, and whether it is idle. The lock alone is not enough: after a power failure of the process's
+/// machine, the server may keep the connection open for hours.
 pub(super) fn processes(names: &Names) -> String {
     let holder = holder(names, "session");
     format!(
@@ -55,7 +58,8 @@ pub(super) fn processes(names: &Names) -> String {
     )
 }
 
-/// Reads the other processes that have a recent heartbeat. Omits those whose connection the server hides from this user.
+/// Reads the other processes that have a recent heartbeat. Omits those whose connection the server hides from
+/// this user.
 pub(crate) fn live_peers(names: &Names) -> String {
     format!(
         "select session from unanimo_processes join information_schema.processlist on id = {} \
@@ -80,8 +84,8 @@ pub(super) fn join(names: &Names, session: &str, address: &str, generation: Gene
     )
 }
 
-/// Begins the generation after `known`, unless another process has begun it. Locks the participant's row first, which waits for the
-/// commits of promises in the old generation.
+/// Begins the generation after `known`, unless another process has begun it. Locks the participant's row
+/// first, which waits for the commits of promises in the old generation.
 pub(super) fn begin_generation(names: &Names, known: Generation, next: Generation, join: &str) -> String {
     let of_participant = of_participant(names);
     format!(
@@ -112,8 +116,8 @@ pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<Cl
     )
 }
 
-/// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its liveness lock. [`locks`]
-/// builds the statement's parameters.
+/// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its
+/// liveness lock. [`locks`] builds the statement's parameters.
 pub(crate) const LOCK_BRANCH: &str = "select coalesce(get_lock(?, 0), 0), is_used_lock(?) is not null";
 
 /// The parameters of [`LOCK_BRANCH`].
@@ -125,7 +129,8 @@ pub(crate) fn unlock_branch(names: &Names, transaction: TransactionId) -> String
     format!("do release_lock('{}')", names.branch_lock(transaction))
 }
 
-/// Rolls back the SQL transaction of an operation, and reads whether another process has promised, committed or closed the transaction.
+/// Rolls back the SQL transaction of an operation, and reads whether another process has promised, committed
+/// or closed the transaction.
 pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
     format!(
         "{ROLLBACK}; select exists (select 1 from unanimo_promises where {} and (is_committed or waiting_since is not null)) \
@@ -138,12 +143,14 @@ pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
 
 /// Adds a promise with its operation. Fails if the generation has ended, or the transaction is closed.
 ///
-/// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed because the
-/// participant's row changes every second, possibly between the first query of the operation and the promise.
+/// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed
+/// because the participant's row changes every second, possibly between the first query of the operation and
+/// the promise.
 pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
     let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");
-    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. On MariaDB the statement has its own
-    // lock timeout, because the service's timeout may be zero there, and `close` briefly locks the participant's row.
+    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. On MariaDB
+    // the statement has its own lock timeout, because the service's timeout may be zero there, and `close`
+    // briefly locks the participant's row.
     format!(
         "/*M! set statement {latest_rows}innodb_lock_wait_timeout = 30 for */ \
          insert into unanimo_promises (transaction, participant, waiting_since, request, record, operation) \
@@ -166,13 +173,14 @@ pub(crate) fn promise_values(
     (&id, &id, request, record, operation, lock).into()
 }
 
-/// Allocates an auto-increment position above those of all earlier commits, and commits it. If this process is fenced, MariaDB
-/// returns no row, and MySQL fails as in [`promise`].
+/// Allocates an auto-increment position above those of all earlier commits, and commits it. If this process
+/// is fenced, MariaDB returns no row, and MySQL fails as in [`promise`].
 ///
-/// Avoids `replace ... select`, which would hold the table's auto-increment lock while it waits for the row, and so block all promises.
-/// Without that lock the server allocates a position before it waits, so a `replace` could overwrite the higher position of a concurrent
-/// sync. An extra `replace` therefore locks the row first. With `innodb_autoinc_lock_mode = 0` every insert takes the table's lock, which
-/// orders the positions, and would deadlock with that row lock. MySQL has no `if`, so the start check refuses that mode.
+/// Avoids `replace ... select`, which would hold the table's auto-increment lock while it waits for the row,
+/// and so block all promises. Without that lock the server allocates a position before it waits, so a
+/// `replace` could overwrite the higher position of a concurrent sync. An extra `replace` therefore locks the
+/// row first. With `innodb_autoinc_lock_mode = 0` every insert takes the table's lock, which orders the
+/// positions, and would deadlock with that row lock. MySQL has no `if`, so the start check refuses that mode.
 pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     let participant = current_participant(names, liveness, "");
     let replace = |participant| {
@@ -190,8 +198,8 @@ pub(crate) fn sync(names: &Names, liveness: &LivenessLock) -> String {
     )
 }
 
-/// Fencing check: selects the participant's name only if this process is alive in a confirmed generation. Locks the row, so that no other
-/// process begins a generation or closes transactions before the commit.
+/// Fencing check: selects the participant's name only if this process is alive in a confirmed generation.
+/// Locks the row, so that no other process begins a generation or closes transactions before the commit.
 fn current_participant(names: &Names, liveness: &LivenessLock, also: &str) -> String {
     format!(
         "participant from unanimo_participants where {} and {} {also} lock in share mode",
@@ -207,8 +215,8 @@ fn is_current(liveness: &LivenessLock) -> String {
     )
 }
 
-/// Reads the state of a transaction. Checks the branch lock first: if the lock is free, the following query sees the row that the lock's
-/// last holder has committed.
+/// Reads the state of a transaction. Checks the branch lock first: if the lock is free, the following query
+/// sees the row that the lock's last holder has committed.
 pub(crate) fn find(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> String {
     format!(
         "set @unanimo_holder = is_used_lock('{}'); \
@@ -242,8 +250,9 @@ pub(crate) fn process_of(names: &Names, connection: u32) -> String {
     )
 }
 
-/// Reads the promises that have waited for their decision for at least about this many seconds. Includes promises whose timestamp is at
-/// least that far in the future, because the server's clock may have stepped back.
+/// Reads the promises that have waited for their decision for at least about this many seconds. Includes
+/// promises whose timestamp is at least that far in the future, because the server's clock may have stepped
+/// back.
 pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     format!(
         // Compares Unix timestamps, because local time repeats an hour when daylight saving time ends.
@@ -281,8 +290,8 @@ pub(crate) fn select_closed(names: &Names, below: TransactionId, limit: u64) -> 
     )
 }
 
-/// Deletes the rows that [`select_closed`] has read. Deletes by key, because a `delete` with that query's condition would wait for rows
-/// that are locked while a decision is applied.
+/// Deletes the rows that [`select_closed`] has read. Deletes by key, because a `delete` with that query's
+/// condition would wait for rows that are locked while a decision is applied.
 pub(crate) fn delete_closed(names: &Names, transactions: Vec<String>) -> String {
     delete_by_key(names, "unanimo_promises", transactions, "waiting_since is null")
 }

@@ -1,5 +1,5 @@
-//! Admission control for group commit: admits only the first attempt of a confirm, and backs off while batches keep failing, as they do on
-//! contended rows.
+//! Admission control for group commit: admits only the first attempt of a confirm, and backs off while
+//! batches keep failing, as they do on contended rows.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,8 @@ pub(super) struct BatchAdmission(Mutex<AdmissionState>);
 
 #[derive(Default)]
 struct AdmissionState {
-    /// The unfinished commits. A retry joins no batch, because a confirm that keeps failing would fail each batch.
+    /// The unfinished commits. A retry joins no batch, because a confirm that keeps failing would fail each
+    /// batch.
     attempted: HashSet<TransactionId>,
     backoff: BatchBackoff,
     is_disabled: bool,

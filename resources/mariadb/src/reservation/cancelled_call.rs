@@ -1,8 +1,8 @@
-//! Kills the connection of a hold or a decision that times out or is cancelled, for example because the client of a request handler has
-//! cancelled its request.
+//! Kills the connection of a hold or a decision that times out or is cancelled, for example because the
+//! client of a request handler has cancelled its request.
 //!
-//! The server does not notice a closed socket while it waits for a row lock. Abandoned sessions would keep their locks, and exceed the
-//! pool's limit until they use up the server's connections.
+//! The server does not notice a closed socket while it waits for a row lock. Abandoned sessions would keep
+//! their locks, and exceed the pool's limit until they use up the server's connections.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ impl Drop for KillOnDrop<'_> {
         let (Some(session), Ok(runtime)) = (self.session, Handle::try_current()) else {
             return;
         };
-        // After a panic between statements the server notices the closed socket. A kill would occupy a pool slot that other decisions need.
+        // After a panic between statements the server notices the closed socket. A kill would occupy a pool
+        // slot that other decisions need.
         if std::thread::panicking() && !session.may_be_running() {
             return;
         }

@@ -1,4 +1,5 @@
-//! Forms the batches of a group commit of confirms. The first call of a batch is its leader: it lingers, and then runs the whole batch.
+//! Forms the batches of a group commit of confirms. The first call of a batch is its leader: it lingers, and
+//! then runs the whole batch.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,9 +15,11 @@ pub(super) const MAX_BATCH: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchOutcome {
     Committed,
-    /// The confirm was left out or rolled back, or the reply to the commit was lost. Only the reservation's row shows the outcome.
+    /// The confirm was left out or rolled back, or the reply to the commit was lost. Only the reservation's
+    /// row shows the outcome.
     Unknown,
-    /// The service has ended the batch's SQL transaction, so the confirm may have taken effect without its mark.
+    /// The service has ended the batch's SQL transaction, so the confirm may have taken effect without its
+    /// mark.
     Ended,
 }
 

@@ -1,4 +1,5 @@
-//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards records its end.
+//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards records
+//! its end.
 
 use std::time::Duration;
 
@@ -47,8 +48,9 @@ impl<R: Reservation> Reservations<R> {
         let (session, found) = self.lock(transaction).await?;
         let Some(row) = found else {
             self.database.roll_back(session, ROLLBACK).await?;
-            // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A shared journal needs no flush:
-            // if the reservation reappears after a server crash, any process can cancel it again.
+            // An earlier attempt may have cancelled the reservation with a commit that is not durable yet. A
+            // shared journal needs no flush: if the reservation reappears after a server crash, any process
+            // can cancel it again.
             if matches!(end, End::Cancel) && !self.database.names().shares_journal {
                 self.database.flush().await?;
             }
@@ -80,8 +82,8 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
-    /// The error that sets a branch aside because a retry could repeat effects. Also disables group commit, in which each further fault of
-    /// the service would affect other transactions.
+    /// The error that sets a branch aside because a retry could repeat effects. Also disables group commit,
+    /// in which each further fault of the service would affect other transactions.
     fn partly_applied(&self, transaction: TransactionId) -> ResourceError {
         if self.confirm_linger().is_some() {
             self.decisions
@@ -104,8 +106,8 @@ impl<R: Reservation> Reservations<R> {
         }
     }
 
-    /// Begins an SQL transaction, locks and reads the row of a reservation, and sets its intent. The caller has to roll back, or to commit
-    /// with an [`end_statement`](Self::end_statement).
+    /// Begins an SQL transaction, locks and reads the row of a reservation, and sets its intent. The caller
+    /// has to roll back, or to commit with an [`end_statement`](Self::end_statement).
     async fn lock(&self, transaction: TransactionId) -> Result<(Session, Option<LockedRow>), ResourceError> {
         let start = with_literals(&self.decisions.statements.lock, key(transaction));
         let (session, found) = self.database.finish_reading(&start).await?;

@@ -1,7 +1,7 @@
 //! The library's SQL in a decision on reservations, with a data folder and with a shared journal.
 //!
-//! The SQL transaction sets an *intent* in the reservation's row before the service's method runs, and clears it before the commit. So
-//! another SQL transaction sees an intent only if the method has run its own commit.
+//! The SQL transaction sets an *intent* in the reservation's row before the service's method runs, and clears
+//! it before the commit. So another SQL transaction sees an intent only if the method has run its own commit.
 
 use std::iter::repeat;
 
@@ -14,7 +14,8 @@ use crate::branch::database::DECISION_LOCK_TIMEOUTS;
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::names::Names;
 
-/// The columns of a [`LockedRow`]: transaction, operation, whether it is undecided (null without a reservation), whether it had an intent.
+/// The columns of a [`LockedRow`]: transaction, operation, whether it is undecided (null without a
+/// reservation), whether it had an intent.
 pub(super) type Columns = (Vec<u8>, Option<Vec<u8>>, Option<bool>, bool);
 
 /// The row of a reservation, as it was before this SQL transaction locked it.
@@ -64,10 +65,11 @@ pub(super) struct DecisionStatements {
 
 /// The statements for a group commit. Their parameters are [`batch_keys`].
 pub(super) struct BatchStatements {
-    /// Begins an SQL transaction, and locks and reads each [`LockedRow`] that no other SQL transaction has locked.
+    /// Begins an SQL transaction, and locks and reads each [`LockedRow`] that no other SQL transaction has
+    /// locked.
     pub(super) lock: String,
-    /// Also disables lock waits, until `confirm` or `roll_back`. `lock` must not disable them, because it would then fail at a locked row
-    /// instead of skipping it.
+    /// Also disables lock waits, until `confirm` or `roll_back`. `lock` must not disable them, because it
+    /// would then fail at a locked row instead of skipping it.
     pub(super) set_intents: String,
     pub(super) clear_intents: String,
     pub(super) confirm: String,
@@ -111,7 +113,8 @@ pub(super) fn key(transaction: TransactionId) -> Params {
     (transaction.to_string(),).into()
 }
 
-/// The parameters that select these transactions. Padded with nulls, so that one statement serves all batch sizes.
+/// The parameters that select these transactions. Padded with nulls, so that one statement serves all batch
+/// sizes.
 pub(super) fn batch_keys(transactions: impl Iterator<Item = TransactionId>) -> Params {
     let keys = transactions.map(|transaction| Some(transaction.to_string()));
     keys.chain(repeat(None))
@@ -157,8 +160,8 @@ impl RowStatements {
         }
     }
 
-    /// In a shared journal the intent is `is_committed` in a row that is still undecided. After the decision the row stays until its id is
-    /// closed, so that late messages are recognised.
+    /// In a shared journal the intent is `is_committed` in a row that is still undecided. After the decision
+    /// the row stays until its id is closed, so that late messages are recognised.
     fn of_promises(filter: &str) -> Self {
         let (table, is_waiting) = (
             "unanimo_promises force index (primary)",

@@ -1,7 +1,8 @@
 //! Group commit: confirms several reservations in one SQL transaction.
 //!
-//! A batch is optimistic. It waits for no lock, so it adds no deadlock although it locks rows in any order. After a conflict or any other
-//! failure it rolls back, and each of its calls retries individually, and reports its own error.
+//! A batch is optimistic. It waits for no lock, so it adds no deadlock although it locks rows in any order.
+//! After a conflict or any other failure it rolls back, and each of its calls retries individually, and
+//! reports its own error.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -121,7 +122,8 @@ impl<R: Reservation> Reservations<R> {
             report_all(batch, BatchOutcome::Committed);
             return Ok(());
         };
-        // A confirm has ended the transaction. The individual attempts find the intents if it has committed them.
+        // A confirm has ended the transaction. The individual attempts find the intents if it has committed
+        // them.
         if failure.has_code(READ_ONLY) {
             self.decisions.group_commit.disable(&database.names().participant);
         }
@@ -151,11 +153,13 @@ impl<R: Reservation> Reservations<R> {
                 End::Confirm,
                 &confirm.operation,
             );
-            // Catches a panic, because the participant would attribute it to the transaction of the batch's leader.
+            // Catches a panic, because the participant would attribute it to the transaction of the batch's
+            // leader.
             let applied = AssertUnwindSafe(applied).catch_unwind().await;
             applied.map_err(|_| Failure::Refused("a confirm panicked".to_owned()))??;
         }
-        // If one confirm has cancelled a statement, the later ones have read the wrong replies, and may have missed an error.
+        // If one confirm has cancelled a statement, the later ones have read the wrong replies, and may have
+        // missed an error.
         session.check_replies().await?;
         let remaining = batch.split_off(begun);
         if !remaining.is_empty() {
@@ -167,7 +171,8 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// Keeps one call for each locked reservation that has to be confirmed. The other calls continue individually.
+/// Keeps one call for each locked reservation that has to be confirmed. The other calls continue
+/// individually.
 fn select_locked(calls: Vec<QueuedConfirm>, rows: Vec<Columns>) -> Vec<LockedConfirm> {
     let rows = rows
         .into_iter()

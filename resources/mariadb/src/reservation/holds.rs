@@ -1,4 +1,5 @@
-//! The interface of holds: reservations for customers before there is a transaction, such as the goods in a cart.
+//! The interface of holds: reservations for customers before there is a transaction, such as the goods in a
+//! cart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,8 @@ use crate::connections::deadline::{unavailable, with_timeout};
 /// }
 /// ```
 ///
-/// The transaction of the order names the hold: `Operation::of_holds([&hold])`. The readme of `unanimo-postgres` explains holds.
+/// The transaction of the order names the hold: `Operation::of_holds([&hold])`. The readme of
+/// `unanimo-postgres` explains holds.
 pub struct Holds<R> {
     reservations: Reservations<R>,
 }
@@ -40,8 +42,9 @@ impl<R> Clone for Holds<R> {
 }
 
 impl<R: Reservation> Holds<R> {
-    /// Reserves the resources of an operation for at least `time`, up to a year. After that time, unless a transaction has promised the
-    /// hold, it is released by a periodic sweep or by a request that needs the resources. A No creates no hold.
+    /// Reserves the resources of an operation for at least `time`, up to a year. After that time, unless a
+    /// transaction has promised the hold, it is released by a periodic sweep or by a request that needs the
+    /// resources. A No creates no hold.
     ///
     /// The operation has the same format as in a transaction. Idempotent: a retry only renews the hold.
     ///
@@ -57,7 +60,8 @@ impl<R: Reservation> Holds<R> {
         reservations::hold(&self.reservations, hold, operation.into(), time).await
     }
 
-    /// Releases a hold. Returns false if a transaction has promised it, because then only the decision ends it.
+    /// Releases a hold. Returns false if a transaction has promised it, because then only the decision ends
+    /// it.
     ///
     /// # Errors
     ///
@@ -68,12 +72,13 @@ impl<R: Reservation> Holds<R> {
 }
 
 impl<R: Reservation> Reservations<R> {
-    /// Enables holds: reservations for customers before there is a transaction. Creates the table `unanimo_holds` if it is missing, and
-    /// starts the sweep that releases expired holds.
+    /// Enables holds: reservations for customers before there is a transaction. Creates the table
+    /// `unanimo_holds` if it is missing, and starts the sweep that releases expired holds.
     ///
     /// # Errors
     ///
-    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an administrator has to run.
+    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an
+    /// administrator has to run.
     pub async fn holds(&self) -> Result<Holds<R>, ResourceError> {
         let expiry = self.database.hold_expiry();
         let start = async {

@@ -1,4 +1,5 @@
-//! Reservations in the journal that several processes of a participant share: implements [`SharedJournal`] on the tables of [`tables`].
+//! Reservations in the journal that several processes of a participant share: implements [`SharedJournal`] on
+//! the tables of [`tables`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +29,14 @@ use crate::journal::{LivenessLock, tables};
 /// Interval at which a waiting operation checks whether the cluster has confirmed the generation.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Age in seconds at which a promise counts as orphaned: a healthy cluster decides earlier, so the promise's process may be dead.
+/// Age in seconds at which a promise counts as orphaned: a healthy cluster decides earlier, so the promise's
+/// process may be dead.
 const ORPHAN_AGE_SECONDS: u32 = 2;
 
 /// The journal's data about a transaction.
 struct JournalEntry {
-    /// Whether this process is alive in the current generation, and the cluster has confirmed that generation.
+    /// Whether this process is alive in the current generation, and the cluster has confirmed that
+    /// generation.
     is_current: bool,
     watermark: Watermark,
     /// Whether a connection holds the transaction's branch lock.
@@ -180,8 +183,8 @@ impl ReservationJournal {
         Ok(!self.database.execute::<Row>(&peers).await?.is_empty())
     }
 
-    /// Records that this process has lost its liveness lock. Also closes idle connections, because after a failover the address may lead
-    /// to another server. The next heartbeat opens a new connection.
+    /// Records that this process has lost its liveness lock. Also closes idle connections, because after a
+    /// failover the address may lead to another server. The next heartbeat opens a new connection.
     fn record_lock_loss(&self, liveness: &LivenessLock) -> ResourceError {
         self.database.journal().record_lock_loss(liveness);
         self.database.close_idle_connections();
@@ -205,8 +208,9 @@ impl ReservationJournal {
         }
     }
 
-    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all connections are in use. After a
-    /// restart of the server it waits until the cluster has confirmed the new generation.
+    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all
+    /// connections are in use. After a restart of the server it waits until the cluster has confirmed the new
+    /// generation.
     pub(super) async fn begin_locked(
         &self,
         transaction: TransactionId,
@@ -297,8 +301,9 @@ impl ReservationJournal {
         }
     }
 
-    /// Rolls back an operation that votes No or ReadOnly. If another process has promised the same transaction, its reservation may be the
-    /// reason for the vote. Then the result is an error that refers to the other process.
+    /// Rolls back an operation that votes No or ReadOnly. If another process has promised the same
+    /// transaction, its reservation may be the reason for the vote. Then the result is an error that refers
+    /// to the other process.
     pub(super) async fn end_unpromised(
         &self,
         vote: Preparation,
@@ -321,7 +326,8 @@ impl ReservationJournal {
         transaction: TransactionId,
     ) -> Result<bool, ResourceError> {
         let refuse = tables::refuse(self.database.names(), transaction);
-        // Prefers the operation's own connection, because the connections for decisions may be busy for seconds.
+        // Prefers the operation's own connection, because the connections for decisions may be busy for
+        // seconds.
         let is_promised = match self.database.roll_back_reading(session, &refuse).await? {
             Some(rows) => rows,
             None => self.database.execute(&refuse).await?,
@@ -342,7 +348,8 @@ impl ReservationJournal {
         };
         Ok(match entry.into_reading().verdict(transaction) {
             JournalVerdict::Promised((position, record)) => {
-                // Waits until the promise is durable, because the server makes a commit visible before it is durable.
+                // Waits until the promise is durable, because the server makes a commit visible before it is
+                // durable.
                 self.sync().await?;
                 Lookup::Promised {
                     witness: witness(position),
@@ -370,7 +377,8 @@ impl ReservationJournal {
         let find = tables::find(self.database.names(), transaction, liveness);
         let rows: Vec<Row> = self.database.execute(&find).await?;
         let entry = JournalEntry::parse(rows.first().ok_or_else(unregistered)?)?;
-        // A demoted primary keeps the liveness lock, but may lack the promises of its successor, which only a new connection can reach.
+        // A demoted primary keeps the liveness lock, but may lack the promises of its successor, which only a
+        // new connection can reach.
         if entry.is_read_only {
             self.database.close_idle_connections();
             return Err(unavailable(
@@ -380,11 +388,11 @@ impl ReservationJournal {
         Ok(entry)
     }
 
-    /// The address of the other process that holds the branch lock. None if the holder is this process or a dead process. Kills the
-    /// connection of a dead process.
+    /// The address of the other process that holds the branch lock. None if the holder is this process or a
+    /// dead process. Kills the connection of a dead process.
     async fn resolve_holder(&self, transaction: TransactionId) -> Result<Option<String>, ResourceError> {
-        // Both queries use the same connection, so that a server restart between them causes an error. After an unnoticed restart, the
-        // holder's connection id could belong to an unrelated connection.
+        // Both queries use the same connection, so that a server restart between them causes an error. After
+        // an unnoticed restart, the holder's connection id could belong to an unrelated connection.
         let session = self.database.begin_finishing("do 0").await?;
         let holder = tables::branch_holder(self.database.names(), transaction);
         let holder: Vec<Option<u32>> = try_with_timeout(session.rows(&holder)).await?;
@@ -426,7 +434,8 @@ impl ReservationJournal {
         self.end_call(transaction).await
     }
 
-    /// Kills the connection of a call that ended without a result. This does not undo a commit that the call has made.
+    /// Kills the connection of a call that ended without a result. This does not undo a commit that the call
+    /// has made.
     async fn end_call(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if let Some(connection) = self.database.branches().interrupted(transaction) {
             self.database.end_connection(connection).await?;
@@ -463,7 +472,8 @@ impl JournalEntry {
         })
     }
 
-    /// Never reports an unprepared record, because a reservation and its record commit together. A cancelled reservation counts as absent.
+    /// Never reports an unprepared record, because a reservation and its record commit together. A cancelled
+    /// reservation counts as absent.
     fn into_reading(self) -> JournalReading<(Position, Bytes)> {
         let (record, committed) = match self.promise {
             Some(PromiseState::Waiting { position, record }) => {

@@ -108,8 +108,9 @@ async fn two_services_sell_out_without_overselling() {
     let sold = join_all((0..30).map(sold)).await;
     assert_eq!(sold.iter().filter(|sold| **sold).count(), 20);
     assert!(matches!(buy(99, "chair").await, Decision::Abort(_)));
-    // Waits, because the client learns the outcome before the services have deleted their marks. The query ignores
-    // placeholder marks (`transaction` equals `started_by`): if the server stalls during a decision, one remains until the next start.
+    // Waits, because the client learns the outcome before the services have deleted their marks. The query
+    // ignores placeholder marks (`transaction` equals `started_by`): if the server stalls during a decision,
+    // one remains until the next start.
     let left =
         "select (select count(*) from orders) = 20 and (select free from stock where item = 'lamp') = 0
                 and (select count(*) from sold) = 20

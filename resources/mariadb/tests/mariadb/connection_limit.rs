@@ -38,8 +38,9 @@ impl LimitedUser {
         self.world.run(&alter).await;
     }
 
-    /// Cancels a Prepare whose session has changed the stock, and waits for a lock of the returned connection. The server does not detect
-    /// a closed client during that wait, so only a kill ends the session.
+    /// Cancels a Prepare whose session has changed the stock, and waits for a lock of the returned
+    /// connection. The server does not detect a closed client during that wait, so only a kill ends the
+    /// session.
     async fn abandon_blocked_prepare(&self, manager: &Reservations<Scripts>, number: u64) -> Conn {
         let mut blocker = self.world.connect().await;
         let lock = "start transaction; select * from sold for update";
@@ -61,7 +62,8 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     let user = LimitedUser::create("user_limit", "max_user_connections 20").await;
     let warnings = start_warnings(user.options.clone()).await;
     let manager = user.manager().await;
-    // Kills the existing connection for decisions, so that after the next operation only that operation's idle connection is open.
+    // Kills the existing connection for decisions, so that after the next operation only that operation's
+    // idle connection is open.
     let connections = "select id from information_schema.processlist where user = 'user_limit'";
     let mut killing = user.world.connect().await;
     for id in user.world.rows::<i64>(connections).await {
@@ -89,7 +91,8 @@ async fn idle_connections_do_not_starve_an_abort_at_the_user_limit() {
     assert_eq!(user.world.lamps().await, (19, 1));
 }
 
-/// Closing idle connections does not help with the limit per hour. At the limit of open connections, those for decisions are closed last.
+/// Closing idle connections does not help with the limit per hour. At the limit of open connections, those
+/// for decisions are closed last.
 #[tokio::test]
 async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
     for (name, limit, has_spare) in [
@@ -107,7 +110,8 @@ async fn a_refused_kill_leaves_the_connection_for_decisions_open() {
         }
         let _blocker = user.abandon_blocked_prepare(&manager, 3).await;
         user.set_limit(limit).await;
-        // Uses up the limit, in case the server has restarted the hour's count, or does not count connections that were reset.
+        // Uses up the limit, in case the server has restarted the hour's count, or does not count connections
+        // that were reset.
         let _counted = Conn::from_url(user.world.url.replace("root@", &format!("{name}@"))).await;
         manager.abort(transaction(3), None).await.unwrap_err();
         timeout(TIMEOUT, commit(&manager, 2, redo)).await.unwrap();

@@ -32,7 +32,8 @@ async fn a_killed_server_keeps_its_promises() {
     let error = xa.prepare(transaction(5), take_lamp()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
     server.restart().unwrap();
-    // Commits first in this run, which still has the branches in memory, and then in the next run, which does not.
+    // Commits first in this run, which still has the branches in memory, and then in the next run, which does
+    // not.
     commit(&reserving, 1, a.clone()).await;
     commit(&xa, 3, c.clone()).await;
     let (reserving, xa) = (reserved.reserving().await, prepared.xa().await);
@@ -80,8 +81,8 @@ async fn a_commit_succeeds_after_its_connection_id_is_reused() {
     assert_eq!(world.lamps().await, (19, 0));
 }
 
-/// A crash of the server releases the locks on rows that were locked but not changed. So an operation has to change each row that its Yes
-/// depends on.
+/// A crash of the server releases the locks on rows that were locked but not changed. So an operation has to
+/// change each row that its Yes depends on.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_are_only_locked_are_free_after_a_crash() {
     let mut server = start_server(&[]);
@@ -118,7 +119,8 @@ async fn an_abort_survives_a_crash_of_the_server() {
     let world = World::at(&server.url(""), "aborted").await;
     for is_detached in [false, true] {
         let mut xa = world.xa().await;
-        // Aborts another branch first: a run's first flush inserts a dummy mark, whereas later flushes update it.
+        // Aborts another branch first: a run's first flush inserts a dummy mark, whereas later flushes update
+        // it.
         let earlier = yes(&xa, 2, take_lamp()).await;
         abort(&xa, 2, Some(earlier)).await;
         let redo = yes(&xa, 1, take_lamp()).await;
@@ -216,7 +218,8 @@ async fn assert_each_step_is_durable<M: ResourceManager>(
     server.restart().unwrap();
     let manager = start().await;
     assert_eq!(manager.prepared().await.unwrap().len(), 0);
-    // Covers the fast path: a run commits its own promise with different statements than a later run would use.
+    // Covers the fast path: a run commits its own promise with different statements than a later run would
+    // use.
     commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
     server.restart().unwrap();
 }

@@ -1,4 +1,5 @@
-//! Methods that drop the future of a blocked statement, as a timeout does. The statement must not keep its session's locks.
+//! Methods that drop the future of a blocked statement, as a timeout does. The statement must not keep its
+//! session's locks.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

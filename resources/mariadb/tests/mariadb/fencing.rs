@@ -1,5 +1,5 @@
-//! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a test neither polls its calls
-//! nor sends its heartbeats.
+//! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a
+//! test neither polls its calls nor sends its heartbeats.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -21,7 +21,8 @@ fn liveness_lock(world: &World) -> String {
     format!("concat('unanimo/test/{0}/{0}/', session)", world.name)
 }
 
-/// Gives the only process a second heartbeat connection, like one that it has abandoned after a network failure.
+/// Gives the only process a second heartbeat connection, like one that it has abandoned after a network
+/// failure.
 async fn add_abandoned_session(world: &World) -> Conn {
     let mut connection = world.connect().await;
     let add = format!(
@@ -33,7 +34,8 @@ async fn add_abandoned_session(world: &World) -> Conn {
     connection
 }
 
-/// Sends heartbeats until `work` ends. Never cancels a heartbeat, because that would release the liveness lock.
+/// Sends heartbeats until `work` ends. Never cancels a heartbeat, because that would release the liveness
+/// lock.
 async fn with_heartbeats(process: &ReservingProcess, work: impl Future<Output = ()>) {
     let (mut work, mut ticks) = (pin!(timeout(TIMEOUT, work)), interval(Duration::from_millis(100)));
     loop {

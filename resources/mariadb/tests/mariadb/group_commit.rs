@@ -72,7 +72,8 @@ enum Outcome {
     Panicked,
 }
 
-/// A service with group commit. It has one connection for decisions, so a later decision would inherit the settings of a batch.
+/// A service with group commit. It has one connection for decisions, so a later decision would inherit the
+/// settings of a batch.
 struct BatchingShop {
     world: World,
     manager: Reservations<BatchedScripts>,

@@ -60,8 +60,9 @@ async fn methods_of_one_transaction_see_each_others_changes() {
     assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
     world.wait_until("select count(traveller) = 2 from seats").await;
 
-    // A refused call rolls back the earlier work of its transaction. The transaction stays open until the end of the test, because an abort
-    // or an expired deadline would also release the locks, and so hide a missing rollback.
+    // A refused call rolls back the earlier work of its transaction. The transaction stays open until the end
+    // of the test, because an abort or an expired deadline would also release the locks, and so hide a
+    // missing rollback.
     let transaction = client.begin(2 * TIMEOUT).await.unwrap();
     let call = async || {
         let mut method = transaction.layer().layer(method.clone());

@@ -1,4 +1,5 @@
-//! The journal in the database: restarts of the server, and data that differs from what the cluster has seen (R11).
+//! The journal in the database: restarts of the server, and data that differs from what the cluster has seen
+//! (R11).
 
 use std::process::Command;
 

@@ -1,9 +1,10 @@
-//! Tests on real servers: MariaDB, or MySQL if its `mysqld` comes first in `PATH`. Tests of what only MariaDB has start MariaDB in either
-//! case.
+//! Tests on real servers: MariaDB, or MySQL if its `mysqld` comes first in `PATH`. Tests of what only MariaDB
+//! has start MariaDB in either case.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
+// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort
+// first.
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/binding_rules.rs"]
 mod binding_rules;

@@ -1,4 +1,5 @@
-//! Several processes of a service that uses reservations and has no data folder. The journal is in the database, and any process may die.
+//! Several processes of a service that uses reservations and has no data folder. The journal is in the
+//! database, and any process may die.
 
 use std::time::Duration;
 
@@ -196,8 +197,8 @@ async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
         &[("orphaned", take_lamp()), ("other", take_sofa(false))],
     );
     wait_for_promises(world, "orphaned", 1).await;
-    // Copies the promise under transaction ids that no coordinator knows, as if a process and the leader had crashed. For the second copy
-    // the server's clock has also stepped back.
+    // Copies the promise under transaction ids that no coordinator knows, as if a process and the leader had
+    // crashed. For the second copy the server's clock has also stepped back.
     for hours in [0, 3] {
         let transaction = pair.shop.client().new_transaction();
         let orphan = format!(
@@ -209,8 +210,8 @@ async fn an_orphaned_promise_is_resolved_by_an_inquiry() {
         world.run(&orphan).await;
     }
     commit(sofas).await;
-    // After the inquiry the leader requests the votes on each copy. Its transaction aborts, because the other participant
-    // never received its operation.
+    // After the inquiry the leader requests the votes on each copy. Its transaction aborts, because the other
+    // participant never received its operation.
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     pair.end((19, 1)).await;
 }

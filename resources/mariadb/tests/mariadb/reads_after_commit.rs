@@ -54,7 +54,8 @@ async fn start(name: &str) -> (World, Shop) {
     (world, Shop::start().await)
 }
 
-/// The number of rows of a transaction. The pool keeps its connections, because a login would give a late commit time to catch up.
+/// The number of rows of a transaction. The pool keeps its connections, because a login would give a late
+/// commit time to catch up.
 async fn count_rows(pool: &Pool, number: usize) -> usize {
     let query = format!("select count(*) from written where number = {number}");
     pool.get_conn()

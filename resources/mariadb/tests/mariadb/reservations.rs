@@ -87,7 +87,8 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
                 only_reads,
                 ..Script::new(statements)
             };
-            // Committing this reservation begins the connection's next SQL transaction in advance, which the script then runs in.
+            // Committing this reservation begins the connection's next SQL transaction in advance, which the
+            // script then runs in.
             yes(&manager, 2, harmless.clone()).await;
             let reason = no(&manager, 1, script.bytes()).await;
             assert!(reason.contains("ended its SQL transaction itself"), "{reason}");
@@ -142,7 +143,8 @@ async fn a_refusal_releases_table_locks() {
         };
         for last in ["do 0", "signal sqlstate '45000'"] {
             let script = Script::new(&["lock tables sold write", "insert into sold values ('lamp')", last]);
-            // Votes ReadOnly, because without a data folder a Yes would not check the guard savepoint until the promise is stored.
+            // Votes ReadOnly, because without a data folder a Yes would not check the guard savepoint until
+            // the promise is stored.
             let script = Script {
                 only_reads: true,
                 ..script

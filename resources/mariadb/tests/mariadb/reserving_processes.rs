@@ -112,7 +112,8 @@ async fn any_process_applies_a_decision_exactly_once() {
     let Promise::Yes(witness) = promise.await.unwrap() else {
         panic!("expected a promise")
     };
-    // The vote must not be "sold out", because the other process has reserved the lamp for the same transaction.
+    // The vote must not be "sold out", because the other process has reserved the lamp for the same
+    // transaction.
     second.assert_owned_elsewhere(1).await;
     // This redo dates from before the promise, so an abort that passes it leaves the promise intact.
     first.manager.abort(transaction(1), Some(held)).await.unwrap();
@@ -130,7 +131,8 @@ async fn any_process_applies_a_decision_exactly_once() {
     assert_eq!(first.find(1).await, Lookup::Committed { request: REQUEST });
     assert!(first.journal.sync().await.unwrap() > witness);
 
-    // With a single lamp, the second promise succeeds only if the first abort has returned it. A late Prepare is refused.
+    // With a single lamp, the second promise succeeds only if the first abort has returned it. A late Prepare
+    // is refused.
     world.run("update stock set free = 1 where item = 'lamp'").await;
     for number in 2..4 {
         assert!(matches!(first.promise(number).await, Promise::Yes(_)));
@@ -358,7 +360,8 @@ async fn a_promise_costs_one_forced_write() {
         }
         let written = count().await - before;
         assert!(written >= PROMISES, "{written} forced writes");
-        // The server also forces some writes for other reasons, and a slow round sees more of them, so the test retries.
+        // The server also forces some writes for other reasons, and a slow round sees more of them, so the
+        // test retries.
         if written < PROMISES * 2 {
             break;
         }
@@ -396,7 +399,8 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     );
 }
 
-/// Mode 1 is MariaDB's default, and mode 2 that of MySQL and Galera. Only in mode 0 does a table lock order the positions.
+/// Mode 1 is MariaDB's default, and mode 2 that of MySQL and Galera. Only in mode 0 does a table lock order
+/// the positions.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_syncs_keep_the_highest_position() {
     for mode in ["0", "1", "2"] {
@@ -570,7 +574,8 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let error = vote(1).await.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
-    // The second process also does not vote No if only the first process, which may be a later version, can parse the operation.
+    // The second process also does not vote No if only the first process, which may be a later version, can
+    // parse the operation.
     let unparsed = second
         .manager
         .prepare(transaction(1), "unknown kind".into())
@@ -632,7 +637,7 @@ async fn a_start_skips_the_rows_of_others_if_the_participant_is_new_or_has_the_d
     options.participant = "new".parse().unwrap();
     ReservingProcess::start_with(options, "127.0.0.1:2").await;
 
-    let readme = include_str!("../../README.md");
+    let readme = include_str!("../../../../docs/reference/mariadb.md");
     world
         .run(
             readme

@@ -52,7 +52,8 @@ fn script(name: &str) -> Bytes {
     .bytes()
 }
 
-/// Asserts that the methods have recorded this many sessions, and one state for each pool that they have used.
+/// Asserts that the methods have recorded this many sessions, and one state for each pool that they have
+/// used.
 async fn assert_same_sessions(world: &World, count: u32, pools: u32) {
     let query = format!(
         "select count(*), count(distinct state), (select count(*) from {}_tenant.sessions) from sessions",

@@ -346,7 +346,8 @@ async fn a_changed_password_needs_no_restart() {
     assert_eq!(world.lamps().await, (19, 1));
 }
 
-/// Forwards connections to the server. It withholds each statement that contains `text`, and notifies `withheld`.
+/// Forwards connections to the server. It withholds each statement that contains `text`, and notifies
+/// `withheld`.
 async fn withhold(listener: TcpListener, server: (String, u16), text: &'static str, withheld: Arc<Notify>) {
     loop {
         let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
@@ -497,7 +498,8 @@ async fn the_url_may_have_an_ipv6_address() {
     connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
 }
 
-/// Sends the handshake, and requests a switch to the `ed25519` authentication plugin, as a server does for an account that uses it.
+/// Sends the handshake, and requests a switch to the `ed25519` authentication plugin, as a server does for an
+/// account that uses it.
 async fn ask_for_ed25519(mut client: TcpStream) -> std::io::Result<()> {
     let greeting = b"\x0a5.5.5-10.11.19-MariaDB\0\x01\0\0\0aaaaaaaa\0\xfe\xf7\x2d\x02\0\xff\x81\x15\
                      \0\0\0\0\0\0\0\0\0\0bbbbbbbbbbbb\0mysql_native_password\0";

@@ -71,7 +71,8 @@ pub(crate) fn start_server(settings: &[(&str, &str)]) -> MariaDbServer {
     MariaDbServer::start(&fresh_folder(), settings).unwrap()
 }
 
-/// Stops the clock, so that no wait times out on a busy machine. A blocking task keeps tokio from advancing it, until the guard is dropped.
+/// Stops the clock, so that no wait times out on a busy machine. A blocking task keeps tokio from advancing
+/// it, until the guard is dropped.
 pub(crate) fn freeze_clock() -> mpsc::Sender<()> {
     let (guard, dropped) = mpsc::channel();
     tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
@@ -102,10 +103,12 @@ pub(crate) const LOSE_CONNECTION: &str = "lose the connection";
 
 /// A script entry that drops the future of a statement before its reply.
 pub(crate) const CANCEL: &str = "cancel";
-/// A prefix for a script entry: drops a statement like [`CANCEL`], and then runs the rest of the entry through the same borrow of the
-/// connection. The second statement clears the driver's flag for a cancelled statement.
+/// A prefix for a script entry: drops a statement like [`CANCEL`], and then runs the rest of the entry
+/// through the same borrow of the connection. The second statement clears the driver's flag for a cancelled
+/// statement.
 pub(crate) const CANCEL_THEN: &str = "cancel, then ";
-/// A prefix for a script entry: runs the rest of the entry, reads two rows at most, and leaves the remaining results unread.
+/// A prefix for a script entry: runs the rest of the entry, reads two rows at most, and leaves the remaining
+/// results unread.
 pub(crate) const READ_PART_OF: &str = "read part of ";
 /// A script entry that fails unless the previous statement has changed one row.
 pub(crate) const EXPECT_ONE_ROW: &str = "expect one row";
@@ -170,7 +173,8 @@ impl Script {
     }
 }
 
-/// Kills the connection. MySQL reports only that it has interrupted the statement, and the next statement finds the connection closed.
+/// Kills the connection. MySQL reports only that it has interrupted the statement, and the next statement
+/// finds the connection closed.
 pub(crate) async fn lose_connection(connection: &mut Conn) -> Result<(), mysql_async::Error> {
     let killed = connection.query_drop("kill connection_id()").await;
     by_flavor(killed, connection.query_drop("do 0").await)
@@ -209,7 +213,8 @@ impl World {
         Self::at(&server, name).await
     }
 
-    /// As [`new`](Self::new), at another server. The connection string names no database, and may have settings.
+    /// As [`new`](Self::new), at another server. The connection string names no database, and may have
+    /// settings.
     pub(crate) async fn at(server: &str, name: &str) -> Self {
         let mut connection = Conn::from_url(server).await.unwrap();
         connection
@@ -295,13 +300,15 @@ impl World {
     }
 }
 
-/// The URL with a `connect_timeout` that outlasts a stall. A pool logs in during an operation, which a timeout would turn into a No.
+/// The URL with a `connect_timeout` that outlasts a stall. A pool logs in during an operation, which a
+/// timeout would turn into a No.
 pub(crate) fn with_patient_logins(url: &str) -> String {
     let separator = if url.contains('?') { '&' } else { '?' };
     format!("{url}{separator}connect_timeout={}", TIMEOUT.as_secs())
 }
 
-/// Connects. Retries if the server has not replied within five seconds, for example during a stall of the machine.
+/// Connects. Retries if the server has not replied within five seconds, for example during a stall of the
+/// machine.
 pub(crate) async fn connect_with_retry<T, F>(connect: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, ConnectError>>,
@@ -326,7 +333,8 @@ pub(crate) async fn open_xa(options: MariaDbOptions) -> Xa {
     xa.operation(async |mut sql: Sql, script: Script| script.run(&mut sql, &script.reserve).await)
 }
 
-/// An operation that takes a lamp from the stock. The change is visible after `reserve` with reservations, and after the commit with XA.
+/// An operation that takes a lamp from the stock. The change is visible after `reserve` with reservations,
+/// and after the commit with XA.
 pub(crate) fn take_lamp() -> Bytes {
     let script = |text: &str| vec![text.to_owned()];
     Script {
@@ -392,7 +400,8 @@ pub(crate) async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f
     .await;
 }
 
-/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all gauges.
+/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all
+/// gauges.
 pub(crate) async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
     wait_for_snapshot(metrics, |gauges| {
         values

@@ -68,8 +68,8 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
         .await;
 }
 
-/// A reset performs only the first of the two steps by which the server detaches a branch from a closed connection. So a reset simulates a
-/// server that stalls between the steps.
+/// A reset performs only the first of the two steps by which the server detaches a branch from a closed
+/// connection. So a reset simulates a server that stalls between the steps.
 #[tokio::test]
 async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_branch() {
     let decide = async |name: &str, commits: bool| {
@@ -257,7 +257,8 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     }
 }
 
-/// The driver gives the reply of a cancelled statement to the next one, and all later replies on that connection lag too.
+/// The driver gives the reply of a cancelled statement to the next one, and all later replies on that
+/// connection lag too.
 #[tokio::test]
 async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reused() {
     async fn check(world: &World, manager: impl ResourceManager) {
@@ -292,7 +293,8 @@ async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reu
 
 #[tokio::test]
 async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
-    /// Runs scripts. Once the flag is set, the next `confirm` cancels a statement, so that the connection's replies lag by one.
+    /// Runs scripts. Once the flag is set, the next `confirm` cancels a statement, so that the connection's
+    /// replies lag by one.
     struct LaggingReservation(Arc<AtomicBool>);
 
     impl Reservation for LaggingReservation {

@@ -71,8 +71,8 @@ async fn more_promises_than_connections_are_kept_and_committed() {
     assert_eq!(world.lamps().await, (20, 20));
 }
 
-/// The server detaches a branch from its closed connection in two steps. An `XA ROLLBACK` between them would return OK without an effect,
-/// and leave the row locked. This is rare, but more likely on a busy server.
+/// The server detaches a branch from its closed connection in two steps. An `XA ROLLBACK` between them would
+/// return OK without an effect, and leave the row locked. This is rare, but more likely on a busy server.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prepared_branch_can_be_aborted_right_after_its_connection_is_closed() {
     let end_many = async |name: String| {
@@ -88,8 +88,9 @@ async fn a_prepared_branch_can_be_aborted_right_after_its_connection_is_closed()
     join_all((0..6).map(|number| end_many(format!("xa_gives_away_{number}")))).await;
 }
 
-/// An abort normally finds the interrupted connection by its named lock, but this operation has released that lock. So the abort has to
-/// wait until the server notices that the client is gone, which takes up to a second.
+/// An abort normally finds the interrupted connection by its named lock, but this operation has released that
+/// lock. So the abort has to wait until the server notices that the client is gone, which takes up to a
+/// second.
 #[tokio::test]
 async fn an_abort_waits_until_an_interrupted_connection_is_closed() {
     let world = World::new("xa_interrupted").await;
@@ -175,7 +176,8 @@ async fn a_branch_rolled_back_by_hand_is_reported_as_lost() {
     let mut server = start_server(&[]);
     let world = World::at(&server.url(""), "xa_by_hand").await;
     let redo = yes(&world.xa().await, 1, take_lamp()).await;
-    // The restart detaches the branch from its connection. During a detach a rollback succeeds without effect.
+    // The restart detaches the branch from its connection. During a detach a rollback succeeds without
+    // effect.
     server.restart().unwrap();
     let manager = world.xa().await;
     let listed: Vec<(i64, usize, usize, String)> = world.rows("xa recover").await;
@@ -286,7 +288,8 @@ async fn xa_needs_the_privilege_to_list_branches_and_reservations_do_not() {
     assert_eq!(world.lamps().await, (18, 1));
 }
 
-/// MySQL compares the names of locks without regard to case, and a start kills the holders of the participant's locks.
+/// MySQL compares the names of locks without regard to case, and a start kills the holders of the
+/// participant's locks.
 #[tokio::test]
 async fn a_start_spares_the_participant_of_a_database_whose_name_differs_in_case() {
     let (lower, upper) = (World::new("folded").await, World::new("FOLDED").await);

@@ -6,7 +6,8 @@ use unanimo_postgres_sqlx as adapter;
 
 #[path = "../../../postgres/tests/postgres/absent_standby.rs"]
 mod absent_standby;
-// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort first.
+// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort
+// first.
 #[path = "../../../postgres/tests/postgres/all_rules.rs"]
 mod all_rules;
 #[path = "../../../postgres/tests/postgres/cancelled_waits.rs"]

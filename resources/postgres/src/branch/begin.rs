@@ -1,7 +1,8 @@
-//! Opens an SQL transaction on a leased connection: session settings, `begin`, the branch's lock, and the guard against commits.
+//! Opens an SQL transaction on a leased connection: session settings, `begin`, the branch's lock, and the
+//! guard against commits.
 //!
-//! A cancel request or a statement timeout can fail the `begin` before it takes effect, and SQL that a driver has pipelined behind it would
-//! run in autocommit mode. So the service's SQL waits for the reply.
+//! A cancel request or a statement timeout can fail the `begin` before it takes effect, and SQL that a driver
+//! has pipelined behind it would run in autocommit mode. So the service's SQL waits for the reply.
 
 use unanimo_participant::TransactionId;
 
@@ -27,8 +28,8 @@ pub(crate) struct SessionStart<D: Driver> {
 }
 
 impl<D: Driver> SessionStart<D> {
-    /// Begins the SQL transaction. `lock` is the key of the branch's lock, if the participant has no data folder. Returns None if another
-    /// process holds this lock.
+    /// Begins the SQL transaction. `lock` is the key of the branch's lock, if the participant has no data
+    /// folder. Returns None if another process holds this lock.
     pub(crate) async fn begin(mut self, lock: Option<u64>) -> Result<Option<Session<D>>, Failure> {
         self.apply_settings().await?;
         let begin = self.begin_statements(lock).await.map_err(Failure::of::<D>)?;
@@ -70,7 +71,8 @@ impl<D: Driver> SessionStart<D> {
         Ok(())
     }
 
-    /// The statements return one row: the server's own `default_transaction_read_only`, or behind a pooler [`READ_POOLER_SETTINGS`].
+    /// The statements return one row: the server's own `default_transaction_read_only`, or behind a pooler
+    /// [`READ_POOLER_SETTINGS`].
     async fn begin_statements(&mut self, lock: Option<u64>) -> Result<String, BoxError> {
         let id = self.transaction.to_string();
         let set_id = match lock {
@@ -82,14 +84,15 @@ impl<D: Driver> SessionStart<D> {
         };
         let guard = commit_guard::SET;
         if !self.lease.is_pooled {
-            // `read write` would override an operator who has made the server read-only for a switchover, so the caller checks that.
+            // `read write` would override an operator who has made the server read-only for a switchover, so
+            // the caller checks that.
             let setting = "default_transaction_read_only";
             return Ok(format!(
                 "begin read write; {set_id}; {guard}; set local {setting} to default; show {setting}"
             ));
         }
-        // Drivers name their prepared statements by a counter, so the names may collide with statements that the pooler's other clients
-        // have left in this session.
+        // Drivers name their prepared statements by a counter, so the names may collide with statements that
+        // the pooler's other clients have left in this session.
         let settings = self.settings.to_sql(Scope::Transaction, &self.application);
         Ok(format!(
             "begin; deallocate all; {READ_POOLER_SETTINGS}; {settings}; {set_id}; {guard}"

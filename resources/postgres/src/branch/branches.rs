@@ -14,17 +14,19 @@ pub(crate) enum Branch<D: Driver> {
     Open(Session<D>),
     /// A call is running on the connection with this `application_name`.
     Working(String),
-    /// A call is running, as in [`Working`](Self::Working), and the record of the promise is in the shared journal, or is being written.
+    /// A call is running, as in [`Working`](Self::Working), and the record of the promise is in the shared
+    /// journal, or is being written.
     Recorded(String),
-    /// A call was interrupted: it was dropped, panicked, timed out, or lost its connection. The server may still execute the last
-    /// statement of the connection with this `application_name`, such as `PREPARE TRANSACTION`.
+    /// A call was interrupted: it was dropped, panicked, timed out, or lost its connection. The server may
+    /// still execute the last statement of the connection with this `application_name`, such as `PREPARE
+    /// TRANSACTION`.
     Interrupted(String),
     /// An [`Interrupted`](Self::Interrupted) branch whose rollback has begun, and is not confirmed.
     Aborting(String),
     /// The server has prepared the branch, and the vote is Yes.
     Promised,
-    /// An earlier run has prepared the branch, or the branch is being rolled back. The participant's journal shows whether there is a
-    /// promise.
+    /// An earlier run has prepared the branch, or the branch is being rolled back. The participant's journal
+    /// shows whether there is a promise.
     Earlier,
 }
 
@@ -55,7 +57,8 @@ impl<D: Driver> Branches<D> {
         }
     }
 
-    /// Marks the record of a promise as being written. Returns the number of other branches with a running call and no record.
+    /// Marks the record of a promise as being written. Returns the number of other branches with a running
+    /// call and no record.
     pub(crate) fn record(&self, transaction: TransactionId) -> usize {
         let mut branches = self.lock();
         if let Some(branch) = branches.get_mut(&transaction)
@@ -86,8 +89,9 @@ impl<D: Driver> Branches<D> {
         self.lock().entry(transaction).or_insert(Branch::Earlier);
     }
 
-    /// Marks a branch as being rolled back, so that the sweep does not report its promise as lost. Returns whether an earlier rollback may
-    /// have reached the server, which is ruled out only for the first rollback of an interrupted branch.
+    /// Marks a branch as being rolled back, so that the sweep does not report its promise as lost. Returns
+    /// whether an earlier rollback may have reached the server, which is ruled out only for the first
+    /// rollback of an interrupted branch.
     pub(crate) fn expect_rollback(&self, transaction: TransactionId) -> bool {
         let mut branches = self.lock();
         let Some(branch) = branches.get_mut(&transaction) else {
@@ -161,7 +165,8 @@ impl<D: Driver> Branches<D> {
 }
 
 impl<D: Driver> Call<'_, D> {
-    /// Ends the call, and stores the branch's new state. `branch` is None if the branch has neither locks nor changes.
+    /// Ends the call, and stores the branch's new state. `branch` is None if the branch has neither locks nor
+    /// changes.
     pub(crate) fn finish(mut self, branch: Option<Branch<D>>) {
         self.is_finished = true;
         match branch {

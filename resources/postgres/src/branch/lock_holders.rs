@@ -22,7 +22,8 @@ const LOCK: [&str; 9] = [
     "objsubid",
 ];
 
-/// The holders of the locks for which the running call of a branch waits. Empty if the call runs in another process.
+/// The holders of the locks for which the running call of a branch waits. Empty if the call runs in another
+/// process.
 pub(crate) async fn lock_holders<D: Driver>(
     server: &Server,
     branches: &Branches<D>,
@@ -52,7 +53,8 @@ fn to_holder<D: Driver>(names: &Names, branches: &Branches<D>, row: &SimpleQuery
     }
 }
 
-/// Describes a session that belongs to no branch of this process. The state is empty if the database user may not see it.
+/// Describes a session that belongs to no branch of this process. The state is empty if the database user may
+/// not see it.
 fn describe_session(process: &str, name: &str, state: &str) -> String {
     let details = [name, state].into_iter().filter(|text| !text.is_empty());
     let details = details.collect::<Vec<_>>().join(", ");
@@ -62,12 +64,12 @@ fn describe_session(process: &str, name: &str, state: &str) -> String {
     }
 }
 
-/// Selects a row for each blocking prepared transaction, with its global identifier, and for each blocking session, with its name,
-/// process id and state.
+/// Selects a row for each blocking prepared transaction, with its global identifier, and for each blocking
+/// session, with its name, process id and state.
 ///
-/// `pg_blocking_pids` reports a prepared transaction as 0, and its rows in `pg_locks` have no process id. The query therefore identifies
-/// the blocker through `virtualtransaction`: the same virtual transaction also holds a lock on its own transaction id, which
-/// `pg_prepared_xacts` lists.
+/// `pg_blocking_pids` reports a prepared transaction as 0, and its rows in `pg_locks` have no process id. The
+/// query therefore identifies the blocker through `virtualtransaction`: the same virtual transaction also
+/// holds a lock on its own transaction id, which `pg_prepared_xacts` lists.
 fn holders_for(application: &str) -> String {
     let columns = |table: &str| LOCK.map(|column| format!("{table}.{column}")).join(", ");
     let (held, wanted) = (columns("held"), columns("wanted"));

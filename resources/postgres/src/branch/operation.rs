@@ -10,8 +10,8 @@ use unanimo_participant::{Bytes, parse_operation, refusal_reason};
 
 use crate::connections::driver::BoxError;
 
-/// A service's function for an SQL transaction: an `async` function or closure that takes the connection, and the operation if there is
-/// one.
+/// A service's function for an SQL transaction: an `async` function or closure that takes the connection, and
+/// the operation if there is one.
 ///
 /// Unlike `AsyncFn`, this trait can require that the future, which borrows the connection, is `Send`.
 #[diagnostic::on_unimplemented(
@@ -67,8 +67,8 @@ pub(crate) type Run<C> = Arc<dyn for<'a> Fn(&'a mut C, Bytes) -> BoxFuture<'a, V
 /// The queries of one call in an interactive transaction.
 pub(crate) type BoxedQueries<C> = Box<dyn for<'a> FnOnce(&'a mut C) -> BoxFuture<'a, VoteResult> + Send>;
 
-/// The default operation function, which votes No. Its vote still needs the branch's lock, because another process may have an operation
-/// function, and may have promised the branch.
+/// The default operation function, which votes No. Its vote still needs the branch's lock, because another
+/// process may have an operation function, and may have promised the branch.
 pub(crate) fn refuse_all<C>() -> Run<C> {
     let reason = "this service accepts no one-shot operations: it only joins interactive transactions";
     Arc::new(move |_, _| ready(Ok(Vote::no(reason))).boxed())

@@ -11,7 +11,8 @@ use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::server::{Server, TIMEOUT};
 
-/// Rolls back a refused branch, and returns its No vote. After an error the participant has to abort the branch.
+/// Rolls back a refused branch, and returns its No vote. After an error the participant has to abort the
+/// branch.
 pub(crate) async fn refuse<D: Driver>(
     server: &Server,
     refused: Failure,
@@ -37,8 +38,9 @@ pub(crate) async fn refuse_promise<D: Driver>(
     }
 }
 
-/// Rolls back a branch whose promise record was not written, and closes its connection. The write may have failed because the server is at
-/// its connection limit, and idle connections in the operation pool would keep the server at that limit forever.
+/// Rolls back a branch whose promise record was not written, and closes its connection. The write may have
+/// failed because the server is at its connection limit, and idle connections in the operation pool would
+/// keep the server at that limit forever.
 pub(crate) async fn refuse_unrecorded<D: Driver>(
     reason: String,
     mut session: Session<D>,
@@ -49,7 +51,8 @@ pub(crate) async fn refuse_unrecorded<D: Driver>(
     Ok(Promise::No { reason })
 }
 
-/// Rolls back a read-only operation. The outer error is a timeout; the inner one is from [`Session::end_reading`].
+/// Rolls back a read-only operation. The outer error is a timeout; the inner one is from
+/// [`Session::end_reading`].
 pub(crate) async fn end_reading<D: Driver>(
     session: &mut Session<D>,
 ) -> Result<Result<(), Failure>, ResourceError> {

@@ -1,11 +1,12 @@
 //! Restores a session after a service's SQL, so that every borrower starts from the same session.
 //!
-//! A `set` without `local`, a role or a temporary table outlives its transaction, and would pass from one tenant to the next. The reset runs
-//! inside the transaction, before the library's own statements: they need their own role and `search_path`, and a pooler gives the session
-//! to another client as soon as the transaction ends.
+//! A `set` without `local`, a role or a temporary table outlives its transaction, and would pass from one
+//! tenant to the next. The reset runs inside the transaction, before the library's own statements: they need
+//! their own role and `search_path`, and a pooler gives the session to another client as soon as the
+//! transaction ends.
 //!
-//! Unlike that of a [`Loan`](unanimo_sql::loan::Loan), this reset is text without parameters, which shares a round trip with
-//! `PREPARE TRANSACTION`, and it avoids what the server cannot prepare.
+//! Unlike that of a [`Loan`](unanimo_sql::loan::Loan), this reset is text without parameters, which shares a
+//! round trip with `PREPARE TRANSACTION`, and it avoids what the server cannot prepare.
 
 use unanimo_sql::loan::postgres::FIRE_TRIGGERS;
 
@@ -15,15 +16,17 @@ use crate::marks::SETTING;
 use crate::names::{identifier, literal};
 use crate::scope::Scope;
 
-/// Selects the SQL that restores what a pooler has set in this session: its `connect_query`, and the client's encoding and time zone.
-/// `pg_settings` lists neither the role nor settings that only an application defines.
+/// Selects the SQL that restores what a pooler has set in this session: its `connect_query`, and the client's
+/// encoding and time zone. `pg_settings` lists neither the role nor settings that only an application
+/// defines.
 pub(super) const READ_POOLER_SETTINGS: &str = "select format('select where concat(%s) is null', \
      string_agg(format('set_config(%L, %L, false)', name, setting), ', ')) \
      from (select name, setting from pg_settings where source = 'session' and \
      name not in ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable') \
      union all select 'role', current_setting('role')) kept";
 
-/// Undoes [`FIRE_TRIGGERS`]. No statement returns constraints to their initial modes, so those that begin as immediate are named.
+/// Undoes [`FIRE_TRIGGERS`]. No statement returns constraints to their initial modes, so those that begin as
+/// immediate are named.
 const RESTORE_CONSTRAINTS: &str = "set constraints all deferred; do $$ declare names text := (\
      select string_agg(format('%s.%I', connamespace::regnamespace, conname), ', ') from pg_constraint \
      where condeferrable and not condeferred and has_schema_privilege(connamespace, 'usage')); \
@@ -32,7 +35,8 @@ const RESTORE_CONSTRAINTS: &str = "set constraints all deferred; do $$ declare n
 /// `reset all` covers neither.
 const RESET_ROLE: &str = "reset session authorization; reset role";
 
-/// Removes what only an ordinary commit would keep. `PREPARE TRANSACTION` refuses a transaction that has made either.
+/// Removes what only an ordinary commit would keep. `PREPARE TRANSACTION` refuses a transaction that has made
+/// either.
 const DISCARD: &str = "discard temp; unlisten *";
 
 /// Releases the advisory locks of the session, which even a rollback keeps. Returns no row.
@@ -69,10 +73,12 @@ impl Reset {
         }
     }
 
-    /// Follows the service's last statement, if the transaction is to be prepared. Releases the [`commit_guard`].
+    /// Follows the service's last statement, if the transaction is to be prepared. Releases the
+    /// [`commit_guard`].
     ///
-    /// Three settings stay until the end of the transaction. The library's statements read the first two to detect a service that has ended
-    /// its transaction or renamed its session, and the service may have raised the third.
+    /// Three settings stay until the end of the transaction. The library's statements read the first two to
+    /// detect a service that has ended its transaction or renamed its session, and the service may have
+    /// raised the third.
     pub(crate) fn before_prepare(&self) -> String {
         let Self { role, session, loan } = self;
         let (release, restore) = (commit_guard::RELEASE, format!("{session}; {loan}"));
@@ -103,7 +109,8 @@ impl Reset {
         )
     }
 
-    /// Rolls back. That undoes settings, but not those that the service has made after it has ended its transaction.
+    /// Rolls back. That undoes settings, but not those that the service has made after it has ended its
+    /// transaction.
     pub(crate) fn rollback(&self) -> String {
         let Self { role, session, .. } = self;
         format!(

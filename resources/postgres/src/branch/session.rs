@@ -25,13 +25,15 @@ const SWALLOWED: &str = "a statement of the operation failed, but the operation 
 const FOREIGN: &str =
     "the operation has changed or locked rows of a foreign table, which PostgreSQL cannot prepare";
 
-/// Returns a row if an SQL transaction to which the server has assigned no id has written to a foreign table, because such a
-/// write assigns no id. `is true` prevents a join, so that the server reads `pg_locks` only if the database has foreign tables.
+/// Returns a row if an SQL transaction to which the server has assigned no id has written to a foreign table,
+/// because such a write assigns no id. `is true` prevents a join, so that the server reads `pg_locks` only if
+/// the database has foreign tables.
 const FIND_FOREIGN_WRITE: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true";
 
-/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, or it may have a notification, which the server then refuses. The
-/// server reveals a pending notification in no other way, and preparing every reader would cost it two forced writes.
+/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, or it may have a notification,
+/// which the server then refuses. The server reveals a pending notification in no other way, and preparing
+/// every reader would cost it two forced writes.
 const MAY_HAVE_EFFECTS: &str = "pg_current_xact_id_if_assigned() is not null \
      or exists (select from pg_prepared_statements where statement ~* '[[:<:]](pg_)?notify[[:>:]]')";
 
@@ -49,8 +51,8 @@ pub(crate) struct Session<D: Driver> {
     transaction: TransactionId,
     /// The connection's `application_name`, which identifies its session at the server.
     pub(crate) application: String,
-    /// Whether the connection must not be reused: its replies may lag, or it has cached statements that a schema migration has
-    /// invalidated. sqlx 0.8 never evicts them.
+    /// Whether the connection must not be reused: its replies may lag, or it has cached statements that a
+    /// schema migration has invalidated. sqlx 0.8 never evicts them.
     is_stale: bool,
     /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
     has_sent_commit: bool,
@@ -96,12 +98,14 @@ impl<D: Driver> Session<D> {
         &mut self.lease.connection
     }
 
-    /// Must precede each `COMMIT` or `PREPARE TRANSACTION` of changes: see [`rollback_or_kill`](Self::rollback_or_kill).
+    /// Must precede each `COMMIT` or `PREPARE TRANSACTION` of changes: see
+    /// [`rollback_or_kill`](Self::rollback_or_kill).
     pub(crate) fn note_commit(&mut self) {
         self.has_sent_commit = true;
     }
 
-    /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in autocommit mode.
+    /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in
+    /// autocommit mode.
     pub(crate) async fn check_open(&mut self) -> Result<(), BoxError> {
         match D::run(self.connection(), &format!("show {SETTING}")).await {
             Ok(columns) if columns == [self.transaction.to_string()] => Ok(()),
@@ -114,7 +118,8 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// Converts an error of the service's SQL, and notes whether [`rollback`](Self::rollback) has to close the connection.
+    /// Converts an error of the service's SQL, and notes whether [`rollback`](Self::rollback) has to close
+    /// the connection.
     pub(crate) fn failure(&mut self, error: BoxError) -> Failure {
         let error = match has_failed::<D>(&error) {
             true => D::take_abort_cause(self.connection()).unwrap_or(error),
@@ -150,13 +155,14 @@ impl<D: Driver> Session<D> {
         log_if_fault::<D>(self.transaction, error);
     }
 
-    /// Whether the server has refused a write because the library's `read write` transaction is gone. Behind a pooler the same error means
-    /// that the server is read-only.
+    /// Whether the server has refused a write because the library's `read write` transaction is gone. Behind
+    /// a pooler the same error means that the server is read-only.
     fn has_written_outside(&self, error: &BoxError) -> bool {
         !self.lease.is_pooled && has_state::<D>(error, &SqlState::READ_ONLY_SQL_TRANSACTION)
     }
 
-    /// Converts an error of the library's statements that follow the service's, by `explain` unless the service has ended the transaction.
+    /// Converts an error of the library's statements that follow the service's, by `explain` unless the
+    /// service has ended the transaction.
     pub(crate) fn explain(&self, error: BoxError, explain: fn(BoxError) -> Failure) -> Failure {
         self.log_if_fault(&error);
         match self.has_written_outside(&error) || commit_guard::has_refused(&error) {
@@ -201,8 +207,8 @@ impl<D: Driver> Session<D> {
         Ok(true)
     }
 
-    /// Writes the mark, and prepares the transaction for `incarnation`. `request` is the hash of the request, for a participant without a
-    /// data folder.
+    /// Writes the mark, and prepares the transaction for `incarnation`. `request` is the hash of the request,
+    /// for a participant without a data folder.
     pub(crate) async fn prepare(
         &mut self,
         server: &Server,
@@ -211,13 +217,14 @@ impl<D: Driver> Session<D> {
     ) -> Result<PrepareResult, Failure> {
         let names = &server.names;
         let prepared = names.prepared(self.transaction, incarnation);
-        // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but prepares nothing. The mark
-        // detects both cases, because its insert fails.
+        // After a failed statement, and outside of a transaction, `PREPARE TRANSACTION` reports success but
+        // prepares nothing. The mark detects both cases, because its insert fails.
         let mark = self.mark(names, incarnation, request).await;
         let mark = mark.map_err(|error| self.explain(error, explain_error::<D>))?;
         let probe =
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
-        // Sent together, because a separate reply to the mark would wake this process unnecessarily while the server waits for the disk.
+        // Sent together, because a separate reply to the mark would wake this process unnecessarily while the
+        // server waits for the disk.
         let all = format!("{mark}{probe}; prepare transaction {}", literal(&prepared));
         self.note_commit();
         match D::run(&mut self.lease.connection, &all).await {
@@ -238,8 +245,8 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// The SQL that inserts the mark. It first resets the session, also because only the role that prepares a transaction can commit it.
-    /// `incarnation` must be the same in all calls on a connection.
+    /// The SQL that inserts the mark. It first resets the session, also because only the role that prepares a
+    /// transaction can commit it. `incarnation` must be the same in all calls on a connection.
     async fn mark(
         &mut self,
         names: &Names,
@@ -269,8 +276,8 @@ impl<D: Driver> Session<D> {
         ))
     }
 
-    /// Rolls back an operation that has only read. Fails if the operation has ended its SQL transaction itself, because its changes may
-    /// be committed.
+    /// Rolls back an operation that has only read. Fails if the operation has ended its SQL transaction
+    /// itself, because its changes may be committed.
     pub(crate) async fn end_reading(&mut self) -> Result<(), Failure> {
         let (own, rollback) = (self.transaction.to_string(), self.reset.rollback());
         let check = format!("select current_setting('{SETTING}', true); {rollback}");
@@ -293,7 +300,8 @@ impl<D: Driver> Session<D> {
             if self.try_rollback().await.is_ok() {
                 return Ok(());
             }
-            // The reply may belong to a `COPY` that the service has left unfinished. Then the next reply confirms the rollback.
+            // The reply may belong to a `COPY` that the service has left unfinished. Then the next reply
+            // confirms the rollback.
             self.is_stale = true;
             self.try_rollback().await
         };
@@ -322,11 +330,12 @@ impl<D: Driver> Session<D> {
         Ok(())
     }
 
-    /// Rolls back after a service's method, which may have left a query running or a `COPY` unfinished. Kills the session if
-    /// the rollback fails or exceeds [`ROLLBACK_GRACE`]. The kill misses a session that has lost its `application_name`.
+    /// Rolls back after a service's method, which may have left a query running or a `COPY` unfinished. Kills
+    /// the session if the rollback fails or exceeds [`ROLLBACK_GRACE`]. The kill misses a session that has
+    /// lost its `application_name`.
     ///
-    /// After a refused commit or prepare the rollback may take longer, and its failure is an error despite the kill: the refusal may have
-    /// been the reply to an earlier statement, so the outcome is unknown.
+    /// After a refused commit or prepare the rollback may take longer, and its failure is an error despite
+    /// the kill: the refusal may have been the reply to an earlier statement, so the outcome is unknown.
     pub(crate) async fn rollback_or_kill(self, server: &Server) -> Result<(), ResourceError> {
         let application = self.application.clone();
         if self.has_sent_commit {
@@ -369,8 +378,8 @@ fn are_marks_missing<D: Driver>(error: &BoxError) -> bool {
     code == SqlState::UNDEFINED_TABLE.code() && message.contains(marks::TABLE)
 }
 
-/// Whether the global identifier or the mark already exists. The error code does not suffice, because a deferred trigger of the service may
-/// raise the same code.
+/// Whether the global identifier or the mark already exists. The error code does not suffice, because a
+/// deferred trigger of the service may raise the same code.
 fn was_prepared_before<D: Driver>(error: &BoxError, global_id: &str) -> bool {
     let Some(Cause::Server {
         code, table, message, ..
@@ -399,8 +408,9 @@ pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
     Failure::of::<D>(error)
 }
 
-/// Like [`explain_error`], for statements that end with `COMMIT` or `PREPARE TRANSACTION`. After a cancellation their outcome is unknown:
-/// the server may report the cancellation after the commit, when it logs the statement's duration.
+/// Like [`explain_error`], for statements that end with `COMMIT` or `PREPARE TRANSACTION`. After a
+/// cancellation their outcome is unknown: the server may report the cancellation after the commit, when it
+/// logs the statement's duration.
 pub(crate) fn explain_commit_error<D: Driver>(error: BoxError) -> Failure {
     match D::cause(&*error) {
         Some(Cause::Server { code, .. }) if code == SqlState::QUERY_CANCELED.code() => {

@@ -13,19 +13,20 @@ pub(crate) struct SessionSettings {
     pub(crate) lock_timeout: Duration,
     /// Timeout of an idle SQL transaction.
     pub(crate) idle_timeout: Duration,
-    /// Whether the server checks during a statement that its client is still connected. Without this check, if a process crashes while its
-    /// statement waits for a lock, the session keeps holding the branch's advisory lock.
+    /// Whether the server checks during a statement that its client is still connected. Without this check,
+    /// if a process crashes while its statement waits for a lock, the session keeps holding the branch's
+    /// advisory lock.
     pub(crate) checks_client: bool,
-    /// Whether the user's `statement_timeout` applies. If it interrupted a commit that waits for a synchronous standby, the server would
-    /// report success.
+    /// Whether the user's `statement_timeout` applies. If it interrupted a commit that waits for a
+    /// synchronous standby, the server would report success.
     pub(crate) keeps_statement_timeout: bool,
 }
 
 impl SessionSettings {
     /// The statements that set these timeouts, and the session's `application_name`.
     ///
-    /// A session is read-only by default, so that nothing commits after the service has ended its transaction. That is impossible behind a
-    /// pooler, which sends such statements to any session.
+    /// A session is read-only by default, so that nothing commits after the service has ended its
+    /// transaction. That is impossible behind a pooler, which sends such statements to any session.
     pub(crate) fn to_sql(self, scope: Scope, application: &str) -> String {
         let set = scope.command();
         let (name, value) = CLIENT_CHECK;
@@ -49,8 +50,8 @@ impl SessionSettings {
     }
 }
 
-/// Disables the `transaction_timeout` of PostgreSQL 17 and later, and returns no row. The library has its own timeouts, and the server's would
-/// end every retry of a decision that takes longer.
+/// Disables the `transaction_timeout` of PostgreSQL 17 and later, and returns no row. The library has its own
+/// timeouts, and the server's would end every retry of a decision that takes longer.
 pub(crate) fn lift_transaction_timeout(scope: Scope) -> String {
     let (name, is_local) = ("transaction_timeout", matches!(scope, Scope::Transaction));
     format!(

@@ -1,7 +1,9 @@
-//! Confirms that the synchronous standbys have a commit, for drivers that hide the server's warnings, such as sqlx.
+//! Confirms that the synchronous standbys have a commit, for drivers that hide the server's warnings, such as
+//! sqlx.
 //!
-//! After a cancelled wait for the standbys the server only warns, and reports success. So a durability barrier follows the commit, on a
-//! connection of this library, which sees the warning. A server without synchronous standbys needs no barrier and no extra round trip.
+//! After a cancelled wait for the standbys the server only warns, and reports success. So a durability
+//! barrier follows the commit, on a connection of this library, which sees the warning. A server without
+//! synchronous standbys needs no barrier and no extra round trip.
 
 use std::sync::LazyLock;
 
@@ -13,8 +15,9 @@ use crate::marks;
 use crate::names::literal;
 use crate::server::Server;
 
-/// An SQL expression to select before a commit: the server's start time (`RUN`) and the commit's `synchronous_commit` if the commit waits
-/// for standbys, otherwise null. None if the driver needs no barrier.
+/// An SQL expression to select before a commit: the server's start time (`RUN`) and the commit's
+/// `synchronous_commit` if the commit waits for standbys, otherwise null. None if the driver needs no
+/// barrier.
 pub(crate) fn probe<D: Driver>() -> Option<&'static str> {
     static PROBE: LazyLock<String> = LazyLock::new(|| {
         let level = "current_setting('synchronous_commit')";
@@ -25,12 +28,14 @@ pub(crate) fn probe<D: Driver>() -> Option<&'static str> {
     (!D::DETECTS_CANCELLED_WAITS).then(|| PROBE.as_str())
 }
 
-/// Waits until the standbys have the commit whose [`probe`] returned `probed`. After an error the commit's outcome is unknown.
+/// Waits until the standbys have the commit whose [`probe`] returned `probed`. After an error the commit's
+/// outcome is unknown.
 pub(crate) async fn wait(server: &Server, probed: Option<String>) -> Result<(), Failure> {
     let Some((run, level)) = probed.as_deref().and_then(|probed| probed.split_once(' ')) else {
         return Ok(());
     };
-    // Uses the commit's level, because the service may have raised it above the default of this library's connections.
+    // Uses the commit's level, because the service may have raised it above the default of this library's
+    // connections.
     let (level, barrier) = (literal(level), marks::barrier());
     let barrier = format!("set local synchronous_commit = {level}; {barrier}; select {RUN}");
     // Boxed to keep the future of each commit small.

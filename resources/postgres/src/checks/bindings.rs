@@ -68,7 +68,8 @@ impl<D: Driver> BindingTable for Bindings<D> {
         let advance = binding.advance_sql(&self.server.names.owner(), "on conflict do nothing");
         let durably = format!("select where {FORCE_SYNCHRONOUS_COMMIT} is null; {advance}");
         Box::pin(async move {
-            // A higher version on a server that lacks commits would make the complete data look like an old copy.
+            // A higher version on a server that lacks commits would make the complete data look like an old
+            // copy.
             self.failover.check_server().await?;
             self.query(&durably).await
         })
@@ -78,7 +79,8 @@ impl<D: Driver> BindingTable for Bindings<D> {
         Box::pin(async move {
             Ok(!match self.start.kind() {
                 PromiseKind::Reserved => has_reserved(&self.server, transaction).await?,
-                // The mark is read second, because a commit in between replaces the prepared transaction by it.
+                // The mark is read second, because a commit in between replaces the prepared transaction by
+                // it.
                 PromiseKind::Prepared => {
                     let prepared = self.server.prepared().await?;
                     prepared.iter().any(|one| one.transaction == transaction)

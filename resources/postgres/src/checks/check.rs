@@ -26,7 +26,8 @@ pub(crate) struct CheckedServer {
     pub(crate) limits: Limits,
 }
 
-/// Checks the server, fits the default pools to it, and migrates the tables that every participant of this kind needs.
+/// Checks the server, fits the default pools to it, and migrates the tables that every participant of this
+/// kind needs.
 pub(crate) async fn check(
     connection: &Connection,
     options: &mut PostgresOptions,
@@ -100,8 +101,8 @@ pub(crate) async fn check(
     })
 }
 
-/// Checks the server of a new connection for operations, because a failover may lead to another one. Decisions need no check: they make no
-/// new promise, and refusing them would keep rows locked.
+/// Checks the server of a new connection for operations, because a failover may lead to another one.
+/// Decisions need no check: they make no new promise, and refusing them would keep rows locked.
 pub(crate) async fn check_durability<D: Driver>(connection: &mut D::Connection) -> Result<(), Failure> {
     let row = D::run(connection, POSTGRES_SETTINGS)
         .await
@@ -119,7 +120,8 @@ async fn check_timeline(connection: &Connection) -> Result<(), ServerError> {
     }
 }
 
-/// Reads the connection limits of the login role and the database. They apply neither to a superuser nor to the clients of a pooler.
+/// Reads the connection limits of the login role and the database. They apply neither to a superuser nor to
+/// the clients of a pooler.
 async fn connection_limits(connection: &Connection) -> Result<Vec<ConnectionLimit>, tokio_postgres::Error> {
     if connection.is_pooled {
         return Ok(Vec::new());
@@ -137,7 +139,8 @@ async fn connection_limits(connection: &Connection) -> Result<Vec<ConnectionLimi
     Ok([0, 2].into_iter().filter_map(read).collect())
 }
 
-/// Checks the mode of a pooler such as PgBouncer, and the settings that a participant cannot change behind it.
+/// Checks the mode of a pooler such as PgBouncer, and the settings that a participant cannot change behind
+/// it.
 pub(crate) async fn check_pooler(connection: &Connection, role: Option<&str>) -> Result<(), ServerError> {
     let mut wrong = Vec::new();
     let mut add = |name, value: &str, remedy| {

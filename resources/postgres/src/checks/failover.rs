@@ -1,7 +1,8 @@
-//! Detects that a promoted standby or a restored backup lacks a recent commit of this run, or that a promoted standby lacks a promise.
+//! Detects that a promoted standby or a restored backup lacks a recent commit of this run, or that a promoted
+//! standby lacks a promise.
 //!
-//! Only a participant with a data folder needs this check. Without a data folder, the journal is in the database, and the cluster detects
-//! lost data by comparing the journal's position with the witness.
+//! Only a participant with a data folder needs this check. Without a data folder, the journal is in the
+//! database, and the cluster detects lost data by comparing the journal's position with the witness.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,11 +17,12 @@ use crate::connections::driver::Driver;
 use crate::connections::pool::Lease;
 use crate::server::{READ_ONLY, Server};
 
-/// Maximum number of commits remembered for this check. Each is kept until its mark is deleted. The newest commits suffice, because an
-/// asynchronous standby can lack only the tail of the log.
+/// Maximum number of commits remembered for this check. Each is kept until its mark is deleted. The newest
+/// commits suffice, because an asynchronous standby can lack only the tail of the log.
 const MAX_COMMITS: usize = 65_536;
 
-/// Reads the WAL timeline, whether the server is read-only, and [`Source::copy`]. A standby has the timeline of its primary.
+/// Reads the WAL timeline, whether the server is read-only, and [`Source::copy`]. A standby has the timeline
+/// of its primary.
 fn read_source(table: &str) -> String {
     format!(
         "select case when pg_is_in_recovery() then '' else {TIMELINE} end, current_setting('transaction_read_only'), \
@@ -33,7 +35,8 @@ fn read_source(table: &str) -> String {
 struct Source {
     /// Changes when a standby is promoted, but not at a restart.
     timeline: String,
-    /// The server's start time and the file path of the table of marks. Changes when a backup is restored, and at a restart.
+    /// The server's start time and the file path of the table of marks. Changes when a backup is restored,
+    /// and at a restart.
     copy: String,
 }
 
@@ -67,8 +70,8 @@ impl<D: Driver> FailoverCheck<D> {
         }
     }
 
-    /// Removes these commits. Called before their marks are deleted. Checks the server first, because this may be the first call since a
-    /// failover.
+    /// Removes these commits. Called before their marks are deleted. Checks the server first, because this
+    /// may be the first call since a failover.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.check_server().await?;
         let mut commits = self.commits();
@@ -89,15 +92,16 @@ impl<D: Driver> FailoverCheck<D> {
         self.commits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Checks a connection before the service uses it, if it may lead to a different server. False if the caller has to take another
-    /// connection.
+    /// Checks a connection before the service uses it, if it may lead to a different server. False if the
+    /// caller has to take another connection.
     pub(crate) async fn check_lease(&self, lease: &mut Lease<D::Connection>) -> Result<bool, ResourceError> {
         // A connection to a pooler may outlive the server behind it.
         if !lease.is_new && !lease.is_pooled {
             return Ok(true);
         }
         match self.check_data(&mut lease.connection).await {
-            // The connection may have been closed while it was idle. Only a new one shows whether the server is available.
+            // The connection may have been closed while it was idle. Only a new one shows whether the server
+            // is available.
             Err(ResourceError::Unavailable { .. }) if lease.was_idle => Ok(false),
             checked => checked.map(|()| true),
         }
@@ -109,7 +113,8 @@ impl<D: Driver> FailoverCheck<D> {
             .await
     }
 
-    /// Takes the reply to [`read_source`]. Refuses a read-only server, and checks the server's data if its source has changed.
+    /// Takes the reply to [`read_source`]. Refuses a read-only server, and checks the server's data if its
+    /// source has changed.
     async fn check_source(&self, columns: &[String]) -> Result<(), ResourceError> {
         let [timeline, is_read_only, copy] = columns else {
             return Err(ResourceError::unavailable(
@@ -123,10 +128,11 @@ impl<D: Driver> FailoverCheck<D> {
         let (timeline, copy) = (timeline.clone(), copy.clone());
         let source = Source { timeline, copy };
         let mut compared = self.source.lock().await;
-        // The first connection is checked too, because the server may have changed since this run committed its restored promises.
+        // The first connection is checked too, because the server may have changed since this run committed
+        // its restored promises.
         if compared.as_ref() != Some(&source) {
-            // Counts lost promises only after a promotion. Otherwise a missing promise may have been rolled back by hand, which the sweep
-            // reports without stopping the process.
+            // Counts lost promises only after a promotion. Otherwise a missing promise may have been rolled
+            // back by hand, which the sweep reports without stopping the process.
             let promises = match &*compared {
                 Some(earlier) if earlier.timeline != source.timeline => {
                     self.sweep.count_lost_promises().await?
@@ -142,7 +148,8 @@ impl<D: Driver> FailoverCheck<D> {
     /// Returns an error if commits are missing, or if the number of lost `promises` is not zero.
     async fn compare(&self, promises: usize) -> Result<(), ResourceError> {
         let committed: Vec<TransactionId> = self.commits().iter().copied().collect();
-        // Skips the query, because the table may not exist yet: the participant's start creates it, and a hold may be taken before that.
+        // Skips the query, because the table may not exist yet: the participant's start creates it, and a
+        // hold may be taken before that.
         if promises == 0 && committed.is_empty() {
             return Ok(());
         }

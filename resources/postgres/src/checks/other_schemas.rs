@@ -1,6 +1,8 @@
-//! Keeps recovery from rolling back the promises of a service with the same names in another schema, such as production beside staging.
+//! Keeps recovery from rolling back the promises of a service with the same names in another schema, such as
+//! production beside staging.
 //!
-//! Global identifiers name no schema. But a prepared transaction has inserted its mark, so it holds a lock on its own table of marks.
+//! Global identifiers name no schema. But a prepared transaction has inserted its mark, so it holds a lock on
+//! its own table of marks.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +12,8 @@ use crate::connections::connection::column;
 use crate::marks;
 use crate::server::{PreparedTransaction, Server};
 
-/// Lists the participant's prepared transactions. Omits and reports those of other schemas. They do not fail the start, because a
-/// misconfigured service could then block the restart of the correct one.
+/// Lists the participant's prepared transactions. Omits and reports those of other schemas. They do not fail
+/// the start, because a misconfigured service could then block the restart of the correct one.
 pub(crate) async fn list_own_prepared(server: &Server) -> Result<Vec<PreparedTransaction>, ResourceError> {
     let mut prepared = server.prepared().await?;
     if prepared.is_empty() {
@@ -32,9 +34,10 @@ pub(crate) async fn list_own_prepared(server: &Server) -> Result<Vec<PreparedTra
     Ok(prepared)
 }
 
-/// Reads the global identifiers of the prepared transactions that have written to another table of marks. A transaction's locks share
-/// their `virtualtransaction` with the exclusive lock on its id; a waiter requests a shared one. The query includes the locks of sessions,
-/// because `PREPARE TRANSACTION` lists the transaction before it waits for standbys and hands its locks over.
+/// Reads the global identifiers of the prepared transactions that have written to another table of marks. A
+/// transaction's locks share their `virtualtransaction` with the exclusive lock on its id; a waiter requests
+/// a shared one. The query includes the locks of sessions, because `PREPARE TRANSACTION` lists the
+/// transaction before it waits for standbys and hands its locks over.
 fn select_foreign() -> String {
     let table = marks::TABLE;
     format!(

@@ -1,5 +1,6 @@
-//! Checks at the participant's start that the server supports the chosen kind of promises (prepared transactions or reservations), and
-//! holds no promises of the other kind. Checks the server's limits again when more processes serve the participant.
+//! Checks at the participant's start that the server supports the chosen kind of promises (prepared
+//! transactions or reservations), and holds no promises of the other kind. Checks the server's limits again
+//! when more processes serve the participant.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -51,7 +52,8 @@ impl StartCheck {
         }
     }
 
-    /// The kind of promises with which the participant has started. Defaults to prepared transactions before the start.
+    /// The kind of promises with which the participant has started. Defaults to prepared transactions before
+    /// the start.
     pub(crate) fn kind(&self) -> PromiseKind {
         self.promises.get().copied().unwrap_or(PromiseKind::Prepared)
     }
@@ -97,8 +99,8 @@ impl StartCheck {
                      a switch also needs a new participant name",
                 ));
             }
-            // Opens a connection for decisions in advance. Otherwise this process could vote Yes, and then be unable to confirm because the
-            // server has reached its connection limit.
+            // Opens a connection for decisions in advance. Otherwise this process could vote Yes, and then be
+            // unable to confirm because the server has reached its connection limit.
             let opened = decisions.open().await;
             opened.map_err(ResourceError::unavailable)?;
             Ok(PromiseKind::Reserved)
@@ -106,7 +108,8 @@ impl StartCheck {
         started.await.map(drop)
     }
 
-    /// Counts the pool for holds towards the connections that this process may need, and warns if the server's limits are too low for it.
+    /// Counts the pool for holds towards the connections that this process may need, and warns if the
+    /// server's limits are too low for it.
     pub(crate) fn count_hold_connections(&self, connections: usize) {
         self.hold_connections.store(connections, Ordering::Relaxed);
         self.warn_of_limits(self.max_processes.fetch_max(1, Ordering::Relaxed).max(1));

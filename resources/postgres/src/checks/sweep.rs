@@ -1,4 +1,5 @@
-//! Compares this run's promises with the server's, and reports promises that were lost and transactions that reappeared.
+//! Compares this run's promises with the server's, and reports promises that were lost and transactions that
+//! reappeared.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,8 +53,8 @@ impl<D: Driver> PromiseSweep<D> {
         sweep(participant, interval, aborts, check, self.metrics.failed_sweeps()).await;
     }
 
-    /// Checks the promises, and updates the metrics. Does not roll back promises that have reappeared, because this run may have committed
-    /// them.
+    /// Checks the promises, and updates the metrics. Does not roll back promises that have reappeared,
+    /// because this run may have committed them.
     async fn check_promises(&self) -> Result<(), ResourceError> {
         let before = self.branches.promised();
         let open = self.list().await?;
@@ -89,7 +90,8 @@ impl<D: Driver> PromiseSweep<D> {
         Ok(open.collect())
     }
 
-    /// The promises that this run has made, and that only it can end. With a shared journal any process can end a promise.
+    /// The promises that this run has made, and that only it can end. With a shared journal any process can
+    /// end a promise.
     fn own(&self, open: &[OpenPromise]) -> Vec<TransactionId> {
         let own = open
             .iter()
@@ -109,8 +111,8 @@ impl<D: Driver> PromiseSweep<D> {
         Ok(rows.len())
     }
 
-    /// Logs and counts the promises that are missing from the server's list. The caller reads `promised` before `open`, so that a promise
-    /// made in between does not count as lost.
+    /// Logs and counts the promises that are missing from the server's list. The caller reads `promised`
+    /// before `open`, so that a promise made in between does not count as lost.
     async fn count_lost(
         &self,
         mut promised: Vec<TransactionId>,

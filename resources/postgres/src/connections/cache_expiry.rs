@@ -1,13 +1,14 @@
 //! The expiry policy for a connection's statement and type caches.
 //!
-//! Drivers do not notice that a migration has outdated these caches, and an operation may hide the resulting error, for example in the text
-//! of a No. So any rollback clears them, with a rate limit.
+//! Drivers do not notice that a migration has outdated these caches, and an operation may hide the resulting
+//! error, for example in the text of a No. So any rollback clears them, with a rate limit.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Minimum interval between two clearings. Limits the cost of preparing statements again while many operations are refused.
+/// Minimum interval between two clearings. Limits the cost of preparing statements again while many
+/// operations are refused.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a type mismatch is remembered. A later migration may cause the same message.
@@ -20,8 +21,8 @@ pub(crate) struct CacheExpiry {
 }
 
 impl CacheExpiry {
-    /// Records the server's message about a type mismatch. True if it is new, which lifts the rate limit. A repeated mismatch has persisted
-    /// after the caches were cleared, so they are not its cause.
+    /// Records the server's message about a type mismatch. True if it is new, which lifts the rate limit. A
+    /// repeated mismatch has persisted after the caches were cleared, so they are not its cause.
     pub(crate) fn note_mismatch(&mut self, message: &str) -> bool {
         let last = self.last_mismatch.replace((message.to_owned(), Instant::now()));
         let is_new = last.is_none_or(|(last, at)| last != message || at.elapsed() >= MISMATCH_TTL);

@@ -1,11 +1,12 @@
 //! Detects a connection whose replies lag by one statement.
 //!
-//! sqlx does not count the reply to a `COPY` whose `finish` is dropped, and hands it to the next statement. A commit would then seem to
-//! succeed before the server has answered it.
+//! sqlx does not count the reply to a `COPY` whose `finish` is dropped, and hands it to the next statement. A
+//! commit would then seem to succeed before the server has answered it.
 
 use super::driver::BoxError;
 
-/// A sentinel text that this library selects along with its own statements, to verify that a reply belongs to them.
+/// A sentinel text that this library selects along with its own statements, to verify that a reply belongs to
+/// them.
 #[derive(Clone, Copy)]
 pub(crate) struct Echo(pub(crate) &'static str);
 

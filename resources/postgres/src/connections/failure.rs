@@ -1,4 +1,5 @@
-//! Classifies the errors of the server: whether a retry may succeed, and whether the connection can be used again.
+//! Classifies the errors of the server: whether a retry may succeed, and whether the connection can be used
+//! again.
 
 use std::error::Error;
 
@@ -24,7 +25,8 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// Converts an error of a service's operation or of its driver. The driver's error may be anywhere in the chain of causes.
+    /// Converts an error of a service's operation or of its driver. The driver's error may be anywhere in the
+    /// chain of causes.
     pub(crate) fn of<D: Driver>(error: BoxError) -> Self {
         let found = causes(&*error).find_map(D::cause);
         match found {
@@ -58,7 +60,8 @@ impl Failure {
 impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
-            // A refusal is not a valid result of a commit or an abort, so it is reported as unavailable, and the participant retries.
+            // A refusal is not a valid result of a commit or an abort, so it is reported as unavailable, and
+            // the participant retries.
             Failure::Refused(reason) => Self::unavailable(reason),
             Failure::Lost(reason) => Self::promise_lost(reason),
             Failure::Unavailable(error) => Self::unavailable(error),
@@ -82,7 +85,8 @@ fn classify(code: &str) -> ErrorClass {
         // A resource is exhausted: connections, slots for prepared transactions, memory or disk space.
         code if code.starts_with("53") => ErrorClass::Busy,
         code if TRANSACTION_TIMEOUTS.contains(&code) => ErrorClass::Unavailable,
-        // The server is starting or shutting down, the connection is lost, or the server has become a standby.
+        // The server is starting or shutting down, the connection is lost, or the server has become a
+        // standby.
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
         _ => ErrorClass::Refused,
@@ -102,12 +106,14 @@ pub(crate) fn log_if_fault<D: Driver>(transaction: TransactionId, error: &BoxErr
     }
 }
 
-/// Whether a statement has too few or too many parameters, which sqlx does not check. A pooler reports lost connections with the same code.
+/// Whether a statement has too few or too many parameters, which sqlx does not check. A pooler reports lost
+/// connections with the same code.
 fn has_wrong_parameters<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     is_raised_by::<D>(error, "exec_bind_message", &SqlState::PROTOCOL_VIOLATION)
 }
 
-/// Whether `max_prepared_transactions` is zero. The start check rules that out, but the server may restart with another value.
+/// Whether `max_prepared_transactions` is zero. The start check rules that out, but the server may restart
+/// with another value.
 fn has_no_slots<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     is_raised_by::<D>(
         error,
@@ -124,13 +130,14 @@ fn is_raised_by<D: Driver>(error: &(dyn Error + 'static), routine: &str, state: 
     })
 }
 
-/// Whether a migration has changed the result of a cached statement: "cached plan must not change result type". A retry succeeds on a
-/// new connection.
+/// Whether a migration has changed the result of a cached statement: "cached plan must not change result
+/// type". A retry succeeds on a new connection.
 pub(crate) fn is_stale<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     causes(error).any(|one| D::routine(one) == Some("RevalidateCachedQuery"))
 }
 
-/// Whether the error may come from a cached statement whose parameter type a migration has replaced. Faulty SQL causes the same errors.
+/// Whether the error may come from a cached statement whose parameter type a migration has replaced. Faulty
+/// SQL causes the same errors.
 pub(crate) fn is_type_mismatch<D: Driver>(error: &(dyn Error + 'static)) -> bool {
     // No such assignment, cast, or operator; "cache lookup failed for type".
     const CODES: [&str; 4] = ["42804", "42846", "42883", "XX000"];

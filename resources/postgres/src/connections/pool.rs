@@ -13,8 +13,9 @@ use super::driver::{BoxError, Driver};
 use super::failure::has_state;
 use super::target::{ConnectionError, Target};
 
-/// Finds a session of this run that has waited for a synchronous standby for most of a statement's timeout. Resets the role, because the
-/// configured role is not allowed to see the wait events of the login user's sessions.
+/// Finds a session of this run that has waited for a synchronous standby for most of a statement's timeout.
+/// Resets the role, because the configured role is not allowed to see the wait events of the login user's
+/// sessions.
 const FIND_STALLED: &str = "begin; set local role none; select 'stalled' from pg_stat_activity \
                             where wait_event = 'SyncRep' and query_start < now() - interval '20 seconds' \
                             and starts_with(application_name, current_setting('application_name')) limit 1; commit";
@@ -77,10 +78,12 @@ impl<D: Driver> Dialer for ParticipantDialer<D> {
         Ok(self.wrap(self.target.connect(&*self.driver).await?))
     }
 
-    /// Refuses while a synchronous standby is down. A session that waits for a standby outlives its connection, so retries after timeouts
-    /// would use up the server's connections. A new primary has no such sessions, so a failover is not delayed.
+    /// Refuses while a synchronous standby is down. A session that waits for a standby outlives its
+    /// connection, so retries after timeouts would use up the server's connections. A new primary has no such
+    /// sessions, so a failover is not delayed.
     async fn admit_replacement(&self, new: &mut Self::Connection) -> Result<(), ConnectionError> {
-        // Skips the check behind a pooler, where replacing a connection is routine: even successful operations discard connections.
+        // Skips the check behind a pooler, where replacing a connection is routine: even successful
+        // operations discard connections.
         if self.waits_for_standbys
             && !self.target.is_pooled
             && !D::run(&mut new.connection, FIND_STALLED).await?.is_empty()
@@ -128,7 +131,8 @@ impl<D: Driver> Pool<D> {
         self.new_sibling(driver, size, true)
     }
 
-    /// A sibling that replaces lost connections even while a synchronous standby is down. All commits on it must be asynchronous.
+    /// A sibling that replaces lost connections even while a synchronous standby is down. All commits on it
+    /// must be asynchronous.
     pub(crate) fn sibling_ignoring_standbys(&self, size: usize) -> Self {
         self.new_sibling(Arc::clone(&self.dialer().driver), size, false)
     }
@@ -142,7 +146,8 @@ impl<D: Driver> Pool<D> {
         Pool(self.0.sibling(dialer, size))
     }
 
-    /// Lets the siblings close this pool's idle connections when the server's connection limit keeps them from logging in.
+    /// Lets the siblings close this pool's idle connections when the server's connection limit keeps them
+    /// from logging in.
     pub(crate) fn with_low_priority(self) -> Self {
         Self(self.0.with_low_priority())
     }

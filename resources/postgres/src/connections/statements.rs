@@ -26,7 +26,8 @@ impl Statement {
         Ok(())
     }
 
-    /// Prepares the statement in the session if necessary, and returns the SQL that executes it with these parameters.
+    /// Prepares the statement in the session if necessary, and returns the SQL that executes it with these
+    /// parameters.
     pub(crate) async fn with<D: Driver>(
         &self,
         lease: &mut Lease<D::Connection>,

@@ -1,4 +1,5 @@
-//! A participant's database during one run. Runs, prepares, commits and aborts branches; reservations share its sessions and checks.
+//! A participant's database during one run. Runs, prepares, commits and aborts branches; reservations share
+//! its sessions and checks.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -145,7 +146,8 @@ impl<D: Driver> Database<D> {
         Ok(())
     }
 
-    /// Opens the SQL transaction of a branch without an operation, which locks the branch against other processes.
+    /// Opens the SQL transaction of a branch without an operation, which locks the branch against other
+    /// processes.
     pub(crate) async fn lock(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         let begun = self.sessions.begin(transaction, self.sessions.deadline()).await?;
         let exhausted = || ResourceError::unavailable("all database connections are in use");
@@ -218,8 +220,9 @@ impl<D: Driver> Database<D> {
         refuse(&self.server, refused, session, call).await
     }
 
-    /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have reserved or committed: these effects
-    /// may be the reason for the vote. After a Yes, the promise detects the repetition.
+    /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have
+    /// reserved or committed: these effects may be the reason for the vote. After a Yes, the promise detects
+    /// the repetition.
     pub(crate) async fn check_repetition(
         &self,
         kind: PromiseKind,
@@ -272,7 +275,8 @@ impl<D: Driver> Database<D> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         };
-        // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by hand.
+        // If the prepared transaction is missing, an earlier call has committed it, or it was rolled back by
+        // hand.
         let is_committed = self.server.commit(transaction, incarnation).await?
             || self.server.rewrite_mark(transaction).await?;
         self.branches.remove(transaction);
@@ -288,7 +292,8 @@ impl<D: Driver> Database<D> {
         }
     }
 
-    /// Releases all locks and changes of the branch. With a shared journal, promises are left to [`JournalClient::roll_back_promise`].
+    /// Releases all locks and changes of the branch. With a shared journal, promises are left to
+    /// [`JournalClient::roll_back_promise`].
     pub(crate) async fn abort(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         if self.shares_journal() {
             return self.release(transaction).await;
@@ -300,14 +305,15 @@ impl<D: Driver> Database<D> {
             .await
     }
 
-    /// Durably aborts a branch of either kind, for a participant with a data folder. `roll_back` ends the branch's promise at the server,
-    /// and returns false if there is none.
+    /// Durably aborts a branch of either kind, for a participant with a data folder. `roll_back` ends the
+    /// branch's promise at the server, and returns false if there is none.
     pub(crate) async fn abort_with(
         &self,
         transaction: TransactionId,
         roll_back: impl Future<Output = Result<bool, ResourceError>>,
     ) -> Result<(), ResourceError> {
-        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts need no round trip.
+        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts
+        // need no round trip.
         if !self.branches.is_known(transaction) {
             return Ok(());
         }
@@ -315,7 +321,8 @@ impl<D: Driver> Database<D> {
             self.server.end_connection(&application).await?;
         }
         let may_be_retry = self.branches.expect_rollback(transaction);
-        // Only a retry flushes, so that a branch that was never prepared can vote No without waiting for a forced write.
+        // Only a retry flushes, so that a branch that was never prepared can vote No without waiting for a
+        // forced write.
         if !roll_back.await? && may_be_retry {
             self.server.flush().await?;
         }
@@ -331,8 +338,8 @@ impl<D: Driver> Database<D> {
         self.journal.end_interrupted(transaction).await
     }
 
-    /// Like [`roll_back_open`](Self::roll_back_open), but times out if a statement that the service has abandoned blocks the rollback. The
-    /// branch then counts as interrupted.
+    /// Like [`roll_back_open`](Self::roll_back_open), but times out if a statement that the service has
+    /// abandoned blocks the rollback. The branch then counts as interrupted.
     async fn roll_back_within_grace(&self, transaction: TransactionId) -> bool {
         timeout(ROLLBACK_GRACE, self.roll_back_open(transaction)).await == Ok(true)
     }
@@ -357,7 +364,8 @@ impl<D: Driver> Database<D> {
             .await
     }
 
-    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the promise itself.
+    /// Adds a promise of an earlier run. Restores only the entry in memory, because the server has kept the
+    /// promise itself.
     pub(crate) async fn restore(&self, transaction: TransactionId) -> Result<(), ResourceError> {
         self.take_over().await?;
         self.branches.insert_earlier(transaction);
@@ -379,8 +387,8 @@ impl<D: Driver> Database<D> {
         Ok(prepared.into_iter().map(|one| one.transaction).collect())
     }
 
-    /// Deletes the marks of these transactions, because no retried commit can need them. The first call also deletes the marks of
-    /// earlier runs.
+    /// Deletes the marks of these transactions, because no retried commit can need them. The first call also
+    /// deletes the marks of earlier runs.
     pub(crate) async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         if self.shares_journal() {
             return self.journal.forget(PromiseKind::Prepared, transactions).await;

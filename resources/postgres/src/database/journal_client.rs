@@ -1,5 +1,5 @@
-//! Reads and writes the journal that several processes of a participant share. Contains the code that is common to prepared transactions
-//! and reservations.
+//! Reads and writes the journal that several processes of a participant share. Contains the code that is
+//! common to prepared transactions and reservations.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -38,7 +38,8 @@ pub(crate) struct JournalClient<D: Driver> {
     claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
     confirmation_timeout: Duration,
-    /// Bulkhead: lookups get half of the connections, so that commits and aborts, which release locks, do not queue behind them.
+    /// Bulkhead: lookups get half of the connections, so that commits and aborts, which release locks, do not
+    /// queue behind them.
     lookups: Semaphore,
     syncs: CallBatcher<Witness>,
     health: LocalHealth,
@@ -100,7 +101,8 @@ impl<D: Driver> JournalClient<D> {
             .map_err(|_| ResourceError::unavailable(UNREGISTERED))
     }
 
-    /// Deletes the records that crashed processes have left behind, if that is [due](Journal::is_clean_up_due).
+    /// Deletes the records that crashed processes have left behind, if that is
+    /// [due](Journal::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         if self.journal.is_clean_up_due() {
             self.server
@@ -122,8 +124,9 @@ impl<D: Driver> JournalClient<D> {
 
     /// Raises the watermark, and deletes the marks and records below it.
     ///
-    /// A branch that wrote its record under the earlier watermark may still promise, and then needs that record and the mark of an earlier
-    /// commit. Such a branch holds its lock, so its rows are left to the next call.
+    /// A branch that wrote its record under the earlier watermark may still promise, and then needs that
+    /// record and the mark of an earlier commit. Such a branch holds its lock, so its rows are left to the
+    /// next call.
     pub(crate) async fn close_below(
         &self,
         kind: PromiseKind,
@@ -131,8 +134,8 @@ impl<D: Driver> JournalClient<D> {
     ) -> Result<(), ResourceError> {
         let names = &self.server.names;
         self.server.rows(&tables::close(names, below)).await?;
-        // Reads the locks in a separate statement, so that each deletion takes a later snapshot, which includes the promise of any branch
-        // that this query finds unlocked.
+        // Reads the locks in a separate statement, so that each deletion takes a later snapshot, which
+        // includes the promise of any branch that this query finds unlocked.
         let locks = self.server.rows(tables::SELECT_LOCK_KEYS).await?;
         let keys = locks.iter().filter_map(|row| column(Some(row), 0).parse().ok());
         let keys: Vec<u64> = keys.map(i64::cast_unsigned).collect();
@@ -142,10 +145,12 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Binds the participant's name to one kind of promises, and fails if the name is already bound to the other kind.
+    /// Binds the participant's name to one kind of promises, and fails if the name is already bound to the
+    /// other kind.
     ///
-    /// Each kind has its own table of marks, so a process of the other kind would run a repeated Prepare again. The binding is permanent,
-    /// because a suspended process looks like a dead one, and a Prepare may be repeated for a whole retention window.
+    /// Each kind has its own table of marks, so a process of the other kind would run a repeated Prepare
+    /// again. The binding is permanent, because a suspended process looks like a dead one, and a Prepare may
+    /// be repeated for a whole retention window.
     async fn claim_kind(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         let (names, own) = (&self.server.names, kind.name());
         let rows = self.server.rows(&tables::claim_kind(names, own)).await?;
@@ -162,15 +167,16 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted or the
-    /// tables are a copy.
+    /// Stores a heartbeat, fences silent processes, and begins a new generation if the server has restarted
+    /// or the tables are a copy.
     pub(super) async fn read_shared_state(
         &self,
         address: &str,
         kind: PromiseKind,
     ) -> Result<SharedState, ResourceError> {
         let names = &self.server.names;
-        // Claims the kind before the first heartbeat, so that coordinators never get the address of a process whose claim is refused.
+        // Claims the kind before the first heartbeat, so that coordinators never get the address of a process
+        // whose claim is refused.
         if self.claimed.get() != Some(&kind) {
             self.claim_kind(kind).await?;
         }
@@ -194,8 +200,9 @@ impl<D: Driver> JournalClient<D> {
                 continue;
             }
             let generation = Generation(known.unwrap_or_default());
-            // Claims the kind again in a new generation, because a promoted standby or a restored copy may lack the claim. This process
-            // cannot record promises in that generation until `set_generation` below has run.
+            // Claims the kind again in a new generation, because a promoted standby or a restored copy may
+            // lack the claim. This process cannot record promises in that generation until `set_generation`
+            // below has run.
             if generation != self.journal.generation() {
                 self.claim_kind(kind).await?;
             }
@@ -226,8 +233,9 @@ impl<D: Driver> JournalClient<D> {
         Ok(!peers.is_empty())
     }
 
-    /// Kills the sessions of a process whose heartbeat is overdue. Deletes its row last, so that another process can retry an interrupted
-    /// call. Deletes the row even if the server refuses the kill, because otherwise every heartbeat would retry the kill.
+    /// Kills the sessions of a process whose heartbeat is overdue. Deletes its row last, so that another
+    /// process can retry an interrupted call. Deletes the row even if the server refuses the kill, because
+    /// otherwise every heartbeat would retry the kill.
     async fn fence(&self, process: &str, address: &str) -> Result<(), ResourceError> {
         let names = &self.server.names;
         log_fencing(&names.participant, address, self.server.fence(process).await);
@@ -242,7 +250,8 @@ impl<D: Driver> JournalClient<D> {
         &self,
         promises: Vec<TransactionId>,
     ) -> Result<Vec<TransactionId>, ResourceError> {
-        // Avoids the query if there are no promises, because this runs every second, and the table has many dead rows.
+        // Avoids the query if there are no promises, because this runs every second, and the table has many
+        // dead rows.
         if promises.is_empty() {
             return Ok(promises);
         }
@@ -252,7 +261,8 @@ impl<D: Driver> JournalClient<D> {
         Ok(rows.iter().filter_map(read).collect())
     }
 
-    /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed the data.
+    /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed
+    /// the data.
     pub(crate) async fn record(&self, transaction: TransactionId, record: Bytes) -> RecordResult {
         let deadline = Instant::now() + self.confirmation_timeout;
         loop {
@@ -268,15 +278,17 @@ impl<D: Driver> JournalClient<D> {
         }
     }
 
-    /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have the same format.
+    /// Reads the state of a transaction. `also` is an additional query about the transaction, whose rows have
+    /// the same format.
     pub(crate) async fn find(&self, transaction: TransactionId, also: &str) -> Result<Lookup, ResourceError> {
         let _permit = self.lookups.acquire().await;
         self.end_interrupted(transaction).await?;
         self.read_state(transaction, also).await
     }
 
-    /// Like [`find`](Self::find), but does not read the table of marks if the transaction is prepared. Maintenance such as `VACUUM FULL`
-    /// may be queued for a lock on that table, blocked by this very transaction.
+    /// Like [`find`](Self::find), but does not read the table of marks if the transaction is prepared.
+    /// Maintenance such as `VACUUM FULL` may be queued for a lock on that table, blocked by this very
+    /// transaction.
     pub(super) async fn find_prepared(&self, transaction: TransactionId) -> Result<Lookup, ResourceError> {
         let _permit = self.lookups.acquire().await;
         self.end_interrupted(transaction).await?;
@@ -321,7 +333,8 @@ impl<D: Driver> JournalClient<D> {
             return self.read_full_state(transaction, also).await;
         }
         match self.interpret(transaction, &rows).await? {
-            // Rare, and checked against the server's list, because a transaction that was prepared by hand has no lock.
+            // Rare, and checked against the server's list, because a transaction that was prepared by hand
+            // has no lock.
             Lookup::Unprepared { .. } => self.read_full_state(transaction, also).await,
             found => Ok(found),
         }
@@ -386,8 +399,8 @@ impl<D: Driver> JournalClient<D> {
         })
     }
 
-    /// The address of the process that owns this connection. None if the owner is this process, is dead, or was replaced by a later process
-    /// at the same address. Kills the connection of a dead process.
+    /// The address of the process that owns this connection. None if the owner is this process, is dead, or
+    /// was replaced by a later process at the same address. Kills the connection of a dead process.
     async fn resolve_holder(&self, application: &str) -> Result<Option<String>, ResourceError> {
         let names = &self.server.names;
         let Some(process) = names
@@ -403,16 +416,16 @@ impl<D: Driver> JournalClient<D> {
             ended.unwrap_or(Ok(()))?;
             return Ok(None);
         };
-        // A restarted process has the same address as its predecessor, but not its branches. If it were called for this branch, it would
-        // vote No, or wait for itself.
+        // A restarted process has the same address as its predecessor, but not its branches. If it were
+        // called for this branch, it would vote No, or wait for itself.
         let is_replaced = column(Some(row), 1) == "t";
         Ok((!is_replaced).then(|| column(Some(row), 0).to_owned()))
     }
 
     /// Rolls back a promise of any process, after the decision Abort.
     pub(crate) async fn roll_back_promise(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        // Read before the rollback, because the prepared transaction locks the branch until then. Afterwards another process may write a
-        // record for a late Prepare.
+        // Read before the rollback, because the prepared transaction locks the branch until then. Afterwards
+        // another process may write a record for a late Prepare.
         let version = tables::version_of(&self.server.names, transaction);
         let rows = self.server.rows(&version).await?;
         if self.server.roll_back(transaction).await?
@@ -425,8 +438,8 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Deletes the record of a promise that was not made, or was rolled back. Deletes only this version, because the branch is unlocked,
-    /// and another process may have promised it since.
+    /// Deletes the record of a promise that was not made, or was rolled back. Deletes only this version,
+    /// because the branch is unlocked, and another process may have promised it since.
     pub(super) async fn forget_record(
         &self,
         transaction: TransactionId,

@@ -1,4 +1,5 @@
-//! One run of a participant on its database: its sessions, its branches from the first operation to the decision, and its journal.
+//! One run of a participant on its database: its sessions, its branches from the first operation to the
+//! decision, and its journal.
 
 mod instance;
 mod journal_client;

@@ -129,11 +129,12 @@ impl<D: Driver> PreparedJournal<D> {
             Ok(PrepareResult::Duplicate) => (Failure::Refused(String::new()), true),
             Err(refused) => (refused, false),
         };
-        // If the connection is lost, the server may have prepared the transaction. In this case `refuse_promise` returns an error, and the
-        // record is kept.
+        // If the connection is lost, the server may have prepared the transaction. In this case
+        // `refuse_promise` returns an error, and the record is kept.
         let refused = refuse_promise(self.0.server(), refused, session, call).await?;
-        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the record were deleted, the
-        // Commit for that Yes would be refused as a violation instead of being reported as a lost promise.
+        // The replaced record may belong to a Yes whose prepared transaction was rolled back by hand. If the
+        // record were deleted, the Commit for that Yes would be refused as a violation instead of being
+        // reported as a lost promise.
         if !has_replaced {
             self.0
                 .journal()

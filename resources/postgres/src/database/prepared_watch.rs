@@ -1,8 +1,8 @@
 //! Avoids a priority inversion in the pool for operations, if several processes share a journal.
 //!
-//! After a failover the coordinator may repeat a Prepare that another process has promised. The duplicate would queue for a connection
-//! behind operations that wait for the locks of that same promise. So queued operations poll the server's prepared transactions, with one
-//! query for all of them.
+//! After a failover the coordinator may repeat a Prepare that another process has promised. The duplicate
+//! would queue for a connection behind operations that wait for the locks of that same promise. So queued
+//! operations poll the server's prepared transactions, with one query for all of them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -32,17 +32,18 @@ pub(crate) struct Sessions<D: Driver> {
     failover: Option<Arc<FailoverCheck<D>>>,
     operations: Pool<D>,
     prepared_watch: PreparedWatch,
-    /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all operations may wait for rows that
-    /// only a decision releases.
+    /// Connections that confirm and cancel reservations. Sharing the operations' pool could deadlock: all
+    /// operations may wait for rows that only a decision releases.
     decisions: Pool<D>,
     /// Empty with prepared transactions.
     decision_queue: DecisionQueue,
-    /// Connections for holds. A separate pool, so that customers' holds cannot take all connections away from transactions.
+    /// Connections for holds. A separate pool, so that customers' holds cannot take all connections away from
+    /// transactions.
     holds: Pool<D>,
     /// Settings of the connections for operations.
     settings: SessionSettings,
-    /// Settings of the connections for decisions and holds. The server checks during a statement that the client is still connected,
-    /// because a cancelled call would otherwise keep its locks.
+    /// Settings of the connections for decisions and holds. The server checks during a statement that the
+    /// client is still connected, because a cancelled call would otherwise keep its locks.
     local_commit_settings: SessionSettings,
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
@@ -148,7 +149,8 @@ impl<D: Driver> Sessions<D> {
             return Ok(None);
         };
         self.decision_queue.admit_reservation(queue_deadline).await?;
-        // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a new one.
+        // Probing idle connections gets half of the timeout, so that a dead connection leaves time to open a
+        // new one.
         let leasing = self.operations.lease(permit, self.operation_timeout / 2);
         let leased = timeout_at(deadline, leasing).await;
         let leased = leased.map_err(|_| {
@@ -258,7 +260,8 @@ impl<D: Driver> Sessions<D> {
         }
     }
 
-    /// Chooses the `application_name` for a transaction on this connection. Through a pooler each transaction gets its own.
+    /// Chooses the `application_name` for a transaction on this connection. Through a pooler each transaction
+    /// gets its own.
     fn start(
         &self,
         lease: Lease<D::Connection>,

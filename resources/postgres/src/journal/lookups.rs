@@ -1,4 +1,5 @@
-//! Queries for the state of one transaction. In a lookup of several queries, the first column of each row names its query.
+//! Queries for the state of one transaction. In a lookup of several queries, the first column of each row
+//! names its query.
 
 use unanimo_participant::TransactionId;
 
@@ -7,15 +8,15 @@ use crate::marks;
 use crate::names::{Names, literal};
 use crate::promise_kind::PromiseKind;
 
-/// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL transaction ends; meanwhile a
-/// Prepare of that branch retries, and a join is refused as busy.
+/// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL
+/// transaction ends; meanwhile a Prepare of that branch retries, and a join is refused as busy.
 pub(crate) fn probe(names: &Names, transaction: TransactionId) -> String {
     let key = names.lock_key(transaction).cast_signed();
     format!("select 'locked' where not pg_try_advisory_xact_lock_shared('{key}')")
 }
 
-/// Reads the state of a transaction without the system views of [`find`], which are slow to plan. Inconclusive if the first row is that of
-/// the [`probe`].
+/// Reads the state of a transaction without the system views of [`find`], which are slow to plan.
+/// Inconclusive if the first row is that of the [`probe`].
 pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId, also: &str) -> String {
     let (probe, stored) = (probe(names, transaction), select_stored(names, transaction, also));
     marks::reading(&format!(
@@ -23,13 +24,14 @@ pub(crate) fn find_unlocked(names: &Names, transaction: TransactionId, also: &st
     ))
 }
 
-/// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see its effects if it has already
-/// ended. Reads `pg_locks` only if the branch is locked, because that view copies all locks of the server.
+/// Reads the state of a transaction. Looks for a prepared transaction first, so that the later queries see
+/// its effects if it has already ended. Reads `pg_locks` only if the branch is locked, because that view
+/// copies all locks of the server.
 pub(crate) fn find(names: &Names, transaction: TransactionId, also: &str) -> String {
     let key = names.lock_key(transaction);
     let (high, low) = ((key >> 32) as u32, key as u32);
-    // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses a transaction that has been
-    // prepared in the meantime.
+    // Runs a second time after the query for the lock's holder. That query finds only sessions, so it misses
+    // a transaction that has been prepared in the meantime.
     let is_prepared = select_prepared(names, transaction);
     let (probe, stored) = (probe(names, transaction), select_stored(names, transaction, also));
     marks::reading(&format!(
@@ -41,16 +43,17 @@ pub(crate) fn find(names: &Names, transaction: TransactionId, also: &str) -> Str
     ))
 }
 
-/// The queries of [`find`] that show a prepared transaction with its record, in the same order. Any other result is inconclusive, because
-/// the transaction may have committed, and only its mark shows that.
+/// The queries of [`find`] that show a prepared transaction with its record, in the same order. Any other
+/// result is inconclusive, because the transaction may have committed, and only its mark shows that.
 pub(crate) fn find_promise(names: &Names, transaction: TransactionId) -> String {
     let is_prepared = select_prepared(names, transaction);
     let (promise, journal) = (select_promise(names, transaction), select_journal(names));
     format!("set transaction isolation level read committed; {is_prepared}; {promise}; {journal}")
 }
 
-/// Returns a row if the transaction has a reservation or a mark, or is closed, in which case its mark may have been deleted. Also returns a
-/// row if the data is not registered, because an old copy may lack the mark.
+/// Returns a row if the transaction has a reservation or a mark, or is closed, in which case its mark may
+/// have been deleted. Also returns a row if the data is not registered, because an old copy may lack the
+/// mark.
 pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: TransactionId) -> String {
     let (table, participant, own_row) = (kind.table(), literal(&names.owner()), own_row(names));
     let began_here = began_here();
@@ -61,8 +64,8 @@ pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: Transa
     ))
 }
 
-/// Reads the record before the mark, because a record is deleted only after its commit. Reads the watermark last, because a mark is
-/// deleted only below it. `also` is the query for a reservation, or empty.
+/// Reads the record before the mark, because a record is deleted only after its commit. Reads the watermark
+/// last, because a mark is deleted only below it. `also` is the query for a reservation, or empty.
 fn select_stored(names: &Names, transaction: TransactionId, also: &str) -> String {
     let participant = literal(&names.owner());
     let (promise, journal) = (select_promise(names, transaction), select_journal(names));
@@ -87,7 +90,8 @@ fn select_journal(names: &Names) -> String {
     )
 }
 
-/// Reads the address of a process, and whether a later process has the same address. Returns no row if the process is dead.
+/// Reads the address of a process, and whether a later process has the same address. Returns no row if the
+/// process is dead.
 pub(crate) fn address_of(names: &Names, process: &str) -> String {
     let (participant, process) = (literal(&names.owner()), literal(process));
     format!(

@@ -1,7 +1,7 @@
 //! The journal of a participant without a data folder: tables in the service's database.
 //!
-//! The record of a promise is committed asynchronously, before `PREPARE TRANSACTION`, whose forced write makes it durable, too. So
-//! the journal needs no additional forced write.
+//! The record of a promise is committed asynchronously, before `PREPARE TRANSACTION`, whose forced write
+//! makes it durable, too. So the journal needs no additional forced write.
 
 pub(crate) mod lookups;
 mod records;
@@ -17,8 +17,8 @@ use crate::server::Server;
 pub(crate) use records::RecordResult;
 use records::Records;
 
-/// Interval at which a process deletes the leftover records of ended promises, which crashed processes did not delete. It is long, because
-/// the statement reads the whole table.
+/// Interval at which a process deletes the leftover records of ended promises, which crashed processes did
+/// not delete. It is long, because the statement reads the whole table.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The state of the journal in this process.
@@ -39,8 +39,8 @@ impl Journal {
         self.state().generation = generation;
     }
 
-    /// Writes the record of a promise. `others` is the number of other branches with a running call and no record. The batch may wait for
-    /// their records.
+    /// Writes the record of a promise. `others` is the number of other branches with a running call and no
+    /// record. The batch may wait for their records.
     pub(crate) async fn record(
         &self,
         server: &Server,

@@ -1,7 +1,8 @@
-//! Group commit of the records of promises. Several records share a transaction, because each transaction locks the participant's row.
+//! Group commit of the records of promises. Several records share a transaction, because each transaction
+//! locks the participant's row.
 //!
-//! A batch lingers for the records of running branches. On a hot row these branches wait for the locks of the batch itself, so lingering
-//! backs off while batches stay small.
+//! A batch lingers for the records of running branches. On a hot row these branches wait for the locks of the
+//! batch itself, so lingering backs off while batches stay small.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -24,15 +25,17 @@ use crate::server::Server;
 /// Maximum records in a batch.
 const MAX_BATCH: usize = 256;
 
-/// Linger: how long a batch waits for the next record. A batch costs the server little more than a single record. The actual
-/// time is up to three milliseconds, because tokio's timers have a resolution of one millisecond.
+/// Linger: how long a batch waits for the next record. A batch costs the server little more than a single
+/// record. The actual time is up to three milliseconds, because tokio's timers have a resolution of one
+/// millisecond.
 const LINGER: Duration = Duration::from_millis(2);
 
-/// Maximum wait of a batch whose records keep arriving, as they do on a busy server. Branches hold their row locks meanwhile.
+/// Maximum wait of a batch whose records keep arriving, as they do on a busy server. Branches hold their row
+/// locks meanwhile.
 const MAX_LINGER: Duration = Duration::from_millis(8);
 
-/// A record lingers only if at least this many other branches have a running call and no record (like PostgreSQL's
-/// `commit_siblings`). With fewer, the wait would cost more than the batch saves.
+/// A record lingers only if at least this many other branches have a running call and no record (like
+/// PostgreSQL's `commit_siblings`). With fewer, the wait would cost more than the batch saves.
 const LINGER_MIN_SIBLINGS: usize = 5;
 
 /// A linger that ends with fewer records counts as a failure for the backoff.
@@ -53,8 +56,8 @@ struct QueuedRecord {
     record: Bytes,
     written: oneshot::Sender<RecordResult>,
     since: Instant,
-    /// The number of further records to linger for: one for each branch that had no record when this one was queued. None if this
-    /// record does not linger.
+    /// The number of further records to linger for: one for each branch that had no record when this one was
+    /// queued. None if this record does not linger.
     awaited: Option<usize>,
 }
 
@@ -90,8 +93,8 @@ impl Records {
             since: Instant::now(),
             awaited: self.awaited(others),
         });
-        // The call that has the lock writes batches until its own record is written. It must not release the lock before that, because it
-        // would then have to queue for the lock again behind all waiting calls.
+        // The call that has the lock writes batches until its own record is written. It must not release the
+        // lock before that, because it would then have to queue for the lock again behind all waiting calls.
         let _lock = tokio::select! {
             biased;
             recorded = &mut result => return recorded.unwrap_or_else(|_| interrupted()),
@@ -111,7 +114,8 @@ impl Records {
         }
     }
 
-    /// The number of further records that a new record lingers for. None with too few `others`, and during a backoff.
+    /// The number of further records that a new record lingers for. None with too few `others`, and during a
+    /// backoff.
     fn awaited(&self, others: usize) -> Option<usize> {
         (others >= LINGER_MIN_SIBLINGS && self.backoff().admit()).then_some(others)
     }
@@ -123,7 +127,8 @@ impl Records {
         }
     }
 
-    /// The end of the next batch's linger. None if its oldest record does not linger, or the records that it awaits have been queued.
+    /// The end of the next batch's linger. None if its oldest record does not linger, or the records that it
+    /// awaits have been queued.
     fn lingers_until(&self) -> Option<Instant> {
         let queue = self.queue();
         let (oldest, newest) = (queue.first()?, queue.last()?);
@@ -284,7 +289,8 @@ mod tests {
         assert_eq!(few.lingers_until(), None);
     }
 
-    /// Queues and dequeues `count` records that each find `others` running branches. Returns whether their batch would have lingered.
+    /// Queues and dequeues `count` records that each find `others` running branches. Returns whether their
+    /// batch would have lingered.
     fn lingers(records: &Records, count: usize, others: usize) -> bool {
         for _ in 0..count {
             records.push(QueuedRecord {

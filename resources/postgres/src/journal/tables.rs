@@ -15,12 +15,13 @@ use crate::promise_age::age_seconds;
 use crate::promise_kind::PromiseKind;
 use crate::row_key;
 
-/// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value always differs, unlike the
-/// system identifier and the timeline, which a copy has in common with the original.
+/// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value
+/// always differs, unlike the system identifier and the timeline, which a copy has in common with the
+/// original.
 pub(crate) const RUN: &str = "(extract(epoch from pg_postmaster_start_time()) * 1000000)::bigint";
 
-/// The SQL for the low 32 bits of a generation: a hash of the server's `run` and the table's file path. The path reveals a restored dump,
-/// which needs no server restart but gives the table a new file.
+/// The SQL for the low 32 bits of a generation: a hash of the server's `run` and the table's file path. The
+/// path reveals a restored dump, which needs no server restart but gives the table a new file.
 fn generation_tag(run: &str) -> String {
     format!(
         "(hashtextextended(pg_relation_filepath('unanimo_participants'), {run}) & {})",
@@ -33,7 +34,8 @@ pub(super) fn own_row(names: &Names) -> String {
     row_key::condition(&literal(&names.owner()))
 }
 
-/// The condition that a participant's generation began in this run of the server, and in this copy of the table.
+/// The condition that a participant's generation began in this run of the server, and in this copy of the
+/// table.
 pub(super) fn began_here() -> String {
     format!(
         "server_run = {RUN} and (generation & {}) = {}",
@@ -45,11 +47,12 @@ pub(super) fn began_here() -> String {
 /// After this time without a heartbeat a process counts as dead.
 pub(super) const LIVENESS_TIMEOUT: &str = "interval '5 seconds'";
 
-/// Waits until all earlier commits are durable, on disk and on synchronous standbys. The row lock is written to the WAL, so the commit
-/// waits until the WAL is flushed up to that record.
+/// Waits until all earlier commits are durable, on disk and on synchronous standbys. The row lock is written
+/// to the WAL, so the commit waits until the WAL is flushed up to that record.
 ///
-/// The row belongs to no participant and never changes. Its locks are shared, so they delay neither a heartbeat nor another call. A
-/// logical message in the WAL would have the same effect, but Debezium and other consumers of the WAL would receive it, too.
+/// The row belongs to no participant and never changes. Its locks are shared, so they delay neither a
+/// heartbeat nor another call. A logical message in the WAL would have the same effect, but Debezium and
+/// other consumers of the WAL would receive it, too.
 pub(crate) static WAIT_FOR_DISK: LazyLock<String> = LazyLock::new(|| {
     format!(
         "insert into unanimo_participants select '', 0, 0, 0, false where {FORCE_SYNCHRONOUS_COMMIT} is not null \
@@ -57,9 +60,9 @@ pub(crate) static WAIT_FOR_DISK: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// Stores the participant's kind of promises unless it has one, and reads the stored kind. The row never changes, and its key cannot
-/// collide with a participant's name. The `select` has its own snapshot, so it sees the row of a concurrent claim that the `insert` has
-/// waited for.
+/// Stores the participant's kind of promises unless it has one, and reads the stored kind. The row never
+/// changes, and its key cannot collide with a participant's name. The `select` has its own snapshot, so it
+/// sees the row of a concurrent claim that the `insert` has waited for.
 pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     let (key, kind) = (literal(&format!("{}/kind", names.owner())), literal(kind));
     format!(
@@ -69,10 +72,11 @@ pub(crate) fn claim_kind(names: &Names, kind: &str) -> String {
     )
 }
 
-/// Writes a heartbeat, with an asynchronous commit, and reads the shared state and the [silent processes](from_silent).
+/// Writes a heartbeat, with an asynchronous commit, and reads the shared state and the [silent
+/// processes](from_silent).
 ///
-/// Resets heartbeats whose timestamp is in the future. Otherwise, after the server's clock has stepped back, a dead process would count as
-/// alive until the clock catches up.
+/// Resets heartbeats whose timestamp is in the future. Otherwise, after the server's clock has stepped back,
+/// a dead process would count as alive until the clock catches up.
 pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     let (participant, process) = (literal(&names.owner()), names.incarnation);
     let (address, began_here, own_row) = (literal(address), began_here(), own_row(names));
@@ -91,7 +95,8 @@ pub(crate) fn heartbeat(names: &Names, address: &str) -> String {
     )
 }
 
-/// Deletes the row of a process whose heartbeat is still overdue. If the process resumes, it inserts the row again.
+/// Deletes the row of a process whose heartbeat is still overdue. If the process resumes, it inserts the row
+/// again.
 pub(crate) fn evict(names: &Names, process: &str) -> String {
     format!(
         "set local synchronous_commit = off; delete from unanimo_processes where process = {} and ctid = any(array(select ctid {}))",
@@ -100,7 +105,8 @@ pub(crate) fn evict(names: &Names, process: &str) -> String {
     )
 }
 
-/// The end of a query for the silent processes: their heartbeat is overdue, and the server is not writing it at this moment.
+/// The end of a query for the silent processes: their heartbeat is overdue, and the server is not writing it
+/// at this moment.
 fn from_silent(names: &Names) -> String {
     let participant = literal(&names.owner());
     format!(
@@ -117,7 +123,8 @@ pub(crate) fn select_live_peers(names: &Names) -> String {
     )
 }
 
-/// Begins a generation after `known`, unless another process has begun one. `known` is None before the first generation.
+/// Begins a generation after `known`, unless another process has begun one. `known` is None before the first
+/// generation.
 pub(crate) fn begin_generation(names: &Names, known: Option<u64>) -> String {
     let (participant, own_row) = (literal(&names.owner()), own_row(names));
     let next = Generation(known.unwrap_or_default()).next(0);
@@ -152,7 +159,8 @@ pub(crate) fn leave(names: &Names) -> String {
     format!("delete from unanimo_processes where participant = {participant} and process = '{process}'")
 }
 
-/// Advances the position by `count`, if the generation is confirmed, and [began here](began_here). The SQL ends with the `where` clause.
+/// Advances the position by `count`, if the generation is confirmed, and [began here](began_here). The SQL
+/// ends with the `where` clause.
 fn advance(participant: &str, generation: &str, count: &str) -> String {
     let (assignments, row, began_here) = (
         row_key::advance(count),
@@ -164,11 +172,12 @@ fn advance(participant: &str, generation: &str, count: &str) -> String {
     )
 }
 
-/// Writes records of promises, and returns the position of the last one, the watermark, and the transactions that had a record before.
-/// Returns no row unless the generation is current and confirmed. Skips closed transactions, because a record would make a forgotten commit
-/// look like a lost promise.
+/// Writes records of promises, and returns the position of the last one, the watermark, and the transactions
+/// that had a record before. Returns no row unless the generation is current and confirmed. Skips closed
+/// transactions, because a record would make a forgotten commit look like a lost promise.
 ///
-/// Parameters: the participant, the generation, the transactions and their records. The commit is asynchronous.
+/// Parameters: the participant, the generation, the transactions and their records. The commit is
+/// asynchronous.
 pub(super) fn upsert_records() -> String {
     // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
     write_records(
@@ -195,8 +204,8 @@ fn write_records(on_conflict: &str, replaced: &str) -> String {
     )
 }
 
-/// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is durable, without a lock on the
-/// participant's row.
+/// Increments the position, so that it exceeds the positions of all earlier commits. Then waits until it is
+/// durable, without a lock on the participant's row.
 pub(crate) fn sync(names: &Names, generation: u64) -> String {
     let advance = advance(&literal(&names.owner()), &generation.to_string(), "1");
     format!(
@@ -212,8 +221,9 @@ const TAKE_LOCK: &str =
 /// The error of [`TAKE_LOCK`] if another SQL transaction has the lock.
 pub(crate) const LOCK_IS_HELD: SqlState = SqlState::INVALID_TEXT_REPRESENTATION;
 
-/// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION` keeps the lock until the
-/// decision. If another transaction has the lock, the statement fails with [`LOCK_IS_HELD`]. Returns no row.
+/// Takes the advisory lock of a branch, and sets [`SETTING`] to the transaction's id. `PREPARE TRANSACTION`
+/// keeps the lock until the decision. If another transaction has the lock, the statement fails with
+/// [`LOCK_IS_HELD`]. Returns no row.
 ///
 /// Parameters: the key of the lock, and the transaction.
 pub(crate) static LOCK: Statement = Statement {
@@ -232,8 +242,9 @@ pub(super) fn select_prepared(names: &Names, transaction: TransactionId) -> Stri
     )
 }
 
-/// Reads which of these promises have a record. The `limit` makes the server look up each record by its key instead of scanning dead rows.
-/// JIT compilation is disabled, because dead rows inflate the estimated cost enough to trigger it.
+/// Reads which of these promises have a record. The `limit` makes the server look up each record by its key
+/// instead of scanning dead rows. JIT compilation is disabled, because dead rows inflate the estimated cost
+/// enough to trigger it.
 pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> String {
     let (participant, transactions) = (literal(&names.owner()), array(transactions));
     format!(
@@ -242,11 +253,12 @@ pub(crate) fn select_recorded(names: &Names, transactions: &[TransactionId]) -> 
     )
 }
 
-/// Reads the global identifiers of prepared transactions without a record. Processes inquire only about recorded transactions, so an
-/// unrecorded transaction would stay in doubt. Normally there are none: a record is committed before `PREPARE TRANSACTION`, and deleted
-/// after the transaction's end.
+/// Reads the global identifiers of prepared transactions without a record. Processes inquire only about
+/// recorded transactions, so an unrecorded transaction would stay in doubt. Normally there are none: a record
+/// is committed before `PREPARE TRANSACTION`, and deleted after the transaction's end.
 ///
-/// Looks up each record by its key, like [`select_recorded`]. The pattern keeps a malformed identifier from failing the cast.
+/// Looks up each record by its key, like [`select_recorded`]. The pattern keeps a malformed identifier from
+/// failing the cast.
 pub(crate) fn unrecorded(names: &Names, min_age: Duration) -> String {
     let (participant, prefix) = (literal(&names.owner()), literal(&names.prefix()));
     let (age, min_age) = (age_seconds("prepared"), min_age.as_secs_f64());
@@ -272,15 +284,16 @@ pub(crate) fn delete_committed(names: &Names, kind: PromiseKind) -> String {
     ))
 }
 
-/// Deletes the records of these committed transactions. Checks their marks, because a retry may reach a promoted standby that still has
-/// the promise.
+/// Deletes the records of these committed transactions. Checks their marks, because a retry may reach a
+/// promoted standby that still has the promise.
 pub(crate) fn forget_committed(names: &Names, kind: PromiseKind, transactions: &[TransactionId]) -> String {
     let delete = marks::delete_by_key(names, "unanimo_promises", transactions);
     let mark = kind.select_mark(names, "unanimo_promises.transaction");
     kind.reading(format!("{delete} and exists ({mark})"))
 }
 
-/// Identifies one write of a record. The position alone does not, because a promoted standby may give the same position to a retry.
+/// Identifies one write of a record. The position alone does not, because a promoted standby may give the
+/// same position to a retry.
 #[derive(Clone, Copy)]
 pub(crate) struct RecordVersion {
     pub(crate) position: Position,
@@ -297,7 +310,8 @@ impl From<Witness> for RecordVersion {
     }
 }
 
-/// Reads the [`RecordVersion`] of a promise. Needs no current generation, because an Abort may precede the first heartbeat after a restart.
+/// Reads the [`RecordVersion`] of a promise. Needs no current generation, because an Abort may precede the
+/// first heartbeat after a restart.
 pub(crate) fn version_of(names: &Names, transaction: TransactionId) -> String {
     let (participant, tag) = (literal(&names.owner()), generation_tag(RUN));
     format!(
@@ -329,10 +343,12 @@ pub(crate) fn close(names: &Names, below: TransactionId) -> String {
 pub(crate) const SELECT_LOCK_KEYS: &str = "select distinct (classid::bigint << 32) | objid::bigint from pg_locks \
      where locktype = 'advisory' and objsubid = 1 and database = (select oid from pg_database where datname = current_database())";
 
-/// Two statements that each delete at most `limit` rows of transactions below the watermark: records, and marks.
+/// Two statements that each delete at most `limit` rows of transactions below the watermark: records, and
+/// marks.
 ///
-/// They keep the rows of open promises, and of branches whose lock is among `lock_keys`. They delete nothing on a promoted standby that
-/// lacks the watermark, because without these rows that standby would accept a repeated Prepare.
+/// They keep the rows of open promises, and of branches whose lock is among `lock_keys`. They delete nothing
+/// on a promoted standby that lacks the watermark, because without these rows that standby would accept a
+/// repeated Prepare.
 pub(crate) fn delete_closed(
     names: &Names,
     kind: PromiseKind,

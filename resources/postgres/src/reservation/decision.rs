@@ -1,4 +1,5 @@
-//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards turns it into a mark or deletes it.
+//! The SQL before and after a service's `confirm` and `cancel`: reads the reservation, and afterwards turns
+//! it into a mark or deletes it.
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
@@ -21,8 +22,8 @@ use crate::server::{Server, TIMEOUT};
 const DONE: Echo = Echo("done");
 
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
-    /// Inserts the reservation's row, which holds the operation, in the SQL transaction in which the service has reserved. Commits, unless
-    /// the journal is shared.
+    /// Inserts the reservation's row, which holds the operation, in the SQL transaction in which the service
+    /// has reserved. Commits, unless the journal is shared.
     pub(super) async fn add_reservation(
         &self,
         session: &mut Session<D>,
@@ -36,7 +37,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         }
     }
 
-    /// Whether a reservation was committed although the reply was lost. First kills the connection, because it may still be committing.
+    /// Whether a reservation was committed although the reply was lost. First kills the connection, because
+    /// it may still be committing.
     pub(super) async fn rewrite_reservation(
         &self,
         transaction: TransactionId,
@@ -68,7 +70,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             );
             let applying = steps::apply::<Self, _>(&mut own, transaction, end, &operation);
             let Ok(applied) = timeout(TIMEOUT, applying).await else {
-                // PostgreSQL 13 does not notice a closed connection during a statement, and would keep the locks.
+                // PostgreSQL 13 does not notice a closed connection during a statement, and would keep the
+                // locks.
                 let outcome = match session.rollback_or_kill(self.database.server()).await {
                     Ok(()) => "was rolled back".to_owned(),
                     Err(error) => format!("may still hold its locks: {error}"),
@@ -82,11 +85,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 )));
             };
             if let Err(failure) = applied {
-                // Rolls back immediately, because the next attempt needs the rows. If this fails, the connection is closed, and the
-                // server rolls back.
+                // Rolls back immediately, because the next attempt needs the rows. If this fails, the
+                // connection is closed, and the server rolls back.
                 let _ = session.rollback_or_kill(self.database.server()).await;
                 return Err(match failure {
-                    // The service has closed the guard's cursor and committed, so a retry would repeat effects.
+                    // The service has closed the guard's cursor and committed, so a retry would repeat
+                    // effects.
                     Failure::Refused(reason) if self.has_committed(xid).await? => {
                         ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
                     }
@@ -110,7 +114,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 session.end();
                 Ok(true)
             }
-            // The service's method has ended the SQL transaction itself, so a retry would repeat the changes that it has committed.
+            // The service's method has ended the SQL transaction itself, so a retry would repeat the changes
+            // that it has committed.
             Err(Failure::Refused(reason)) if reason == ENDED => Err(ResourceError::promise_lost(ENDED)),
             Err(failure) => Err(failure.into()),
         }
@@ -155,8 +160,8 @@ pub(super) async fn commit<D: Driver>(
     standby_barrier::wait(server, probed).await
 }
 
-/// The echo precedes the commit: the server defers a cancellation during a commit to the next statement, whose error would then be mistaken
-/// for a failed commit.
+/// The echo precedes the commit: the server defers a cancellation during a commit to the next statement,
+/// whose error would then be mistaken for a failed commit.
 fn with_commit(statements: &str, probe: Option<&str>) -> String {
     let probe = probe.map_or_else(String::new, |probe| format!(", {probe}"));
     format!(

@@ -1,4 +1,5 @@
-//! The interface of holds: reservations for customers before there is a transaction, such as the goods in a cart.
+//! The interface of holds: reservations for customers before there is a transaction, such as the goods in a
+//! cart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +29,12 @@ impl<R, D: Driver> Clone for Holds<R, D> {
 }
 
 impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
-    /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that needs the
-    /// resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A No creates no hold.
+    /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that
+    /// needs the resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A
+    /// No creates no hold.
     ///
-    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but renews the hold. Renewal never
-    /// shortens it.
+    /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but
+    /// renews the hold. Renewal never shortens it.
     ///
     /// # Errors
     ///
@@ -46,7 +48,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
         reservations::hold(&self.reservations, hold, operation.into(), time).await
     }
 
-    /// Releases a hold. Returns false if a transaction has promised it, because then only the decision ends it.
+    /// Releases a hold. Returns false if a transaction has promised it, because then only the decision ends
+    /// it.
     ///
     /// # Errors
     ///
@@ -57,12 +60,13 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
 }
 
 impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
-    /// Enables holds: reservations for customers before there is a transaction. Creates the table `unanimo_holds` if it is missing, and
-    /// starts to release expired holds.
+    /// Enables holds: reservations for customers before there is a transaction. Creates the table
+    /// `unanimo_holds` if it is missing, and starts to release expired holds.
     ///
     /// # Errors
     ///
-    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an administrator has to run.
+    /// The table cannot be created or used. If privileges are missing, the error contains the SQL that an
+    /// administrator has to run.
     pub async fn holds(&self) -> Result<Holds<R, D>, ResourceError> {
         let expiry = self.database.hold_expiry();
         let start = async {

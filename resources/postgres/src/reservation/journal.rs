@@ -1,6 +1,7 @@
 //! Reservations in the journal that several processes of a participant share.
 //!
-//! The record of a promise is committed asynchronously, just before the reservation, whose forced write makes it durable, too.
+//! The record of a promise is committed asynchronously, just before the reservation, whose forced write makes
+//! it durable, too.
 
 use std::sync::Arc;
 
@@ -114,7 +115,8 @@ impl<D: Driver> ReservationJournal<D> {
                 session.end();
                 Ok(Promise::Yes(witness))
             }
-            // Keeps the record. Without a reservation it has no effect, and it is deleted once the watermark passes the transaction.
+            // Keeps the record. Without a reservation it has no effect, and it is deleted once the watermark
+            // passes the transaction.
             Err(refused) => refuse_promise(database.server(), refused, session, call).await,
         }
     }

@@ -1,4 +1,5 @@
-//! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the decision.
+//! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the
+//! decision.
 
 mod decision;
 mod holds;
@@ -33,21 +34,23 @@ use crate::server::BATCH;
 pub use holds::Holds;
 use journal::ReservationJournal;
 
-/// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The redo of a prepared transaction
-/// begins with a different byte.
+/// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The
+/// redo of a prepared transaction begins with a different byte.
 const REDO: &[u8] = &[2];
 
-/// A service that reserves the resources of an operation, such as an item of the stock, and confirms or cancels the reservation after the
-/// decision.
+/// A service that reserves the resources of an operation, such as an item of the stock, and confirms or
+/// cancels the reservation after the decision.
 ///
-/// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is never repeated, and an
-/// uncommitted one leaves no changes. Use an enum if there are several kinds of operations. If `reserve` makes a choice, such as a seat, it
-/// has to store the choice in a table of the service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the
-/// operation. The confirms of all holds in one order share an SQL transaction; deferred constraints are checked after each.
+/// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is
+/// never repeated, and an uncommitted one leaves no changes. Use an enum if there are several kinds of
+/// operations. If `reserve` makes a choice, such as a seat, it has to store the choice in a table of the
+/// service. The key is [`Sql::transaction`] or, if the service uses [`Holds`], a field of the operation. The
+/// confirms of all holds in one order share an SQL transaction; deferred constraints are checked after each.
 ///
-/// The methods must not set an isolation level, because the library's statements may precede them: a `confirm` or `cancel` that sets one
-/// fails on every retry. Set `default_transaction_isolation` for the database user instead, unless several processes share the journal
-/// behind a pooler, where their promises would get serialisation failures.
+/// The methods must not set an isolation level, because the library's statements may precede them: a
+/// `confirm` or `cancel` that sets one fails on every retry. Set `default_transaction_isolation` for the
+/// database user instead, unless several processes share the journal behind a pooler, where their promises
+/// would get serialisation failures.
 ///
 /// ```no_run
 /// use serde::Deserialize;
@@ -85,26 +88,29 @@ const REDO: &[u8] = &[2];
 pub trait Reservation<C = Sql>: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     ///
-    /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a change to all processes before
-    /// initiators use it, and give new fields a default. A version that lacks a field refuses the operation as busy, and leaves a stored
-    /// one to a version that has the field.
+    /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a
+    /// change to all processes before initiators use it, and give new fields a default. A version that lacks
+    /// a field refuses the operation as busy, and leaves a stored one to a version that has the field.
     type Operation: DeserializeOwned + Send + Sync;
 
-    /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set `Operation` to `Vec<u8>`, and return the bytes.
+    /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set
+    /// `Operation` to `Vec<u8>`, and return the bytes.
     ///
     /// # Errors
     ///
-    /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a process can parse it.
+    /// An error is a No. For an operation that is already reserved, its decision or expiry is retried until a
+    /// process can parse it.
     fn read(operation: &[u8]) -> Result<Self::Operation, BoxError> {
         Ok(parse_operation(operation)?)
     }
 
-    /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps that can fail belong here.
+    /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps
+    /// that can fail belong here.
     ///
     /// # Errors
     ///
-    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's reason indicates that a retry
-    /// may succeed.
+    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's
+    /// reason indicates that a retry may succeed.
     fn reserve(
         &self,
         sql: &mut C,
@@ -113,14 +119,15 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
 
     /// Applies the operation's visible effects.
     ///
-    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row locks for 30 s, or until
-    /// another process of a shared journal fences it.
+    /// If the process freezes or is partitioned from the server meanwhile, the server keeps the method's row
+    /// locks for 30 s, or until another process of a shared journal fences it.
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL transaction: the server
-    /// answers a `COMMIT` with an error, and rolls back. Statements after that error or after a `ROLLBACK` cannot write,
-    /// except behind a pooler; if the method then succeeds, the participant sets the branch aside until its next start.
+    /// The method is retried until it succeeds, because the transaction is committed. It must not end its SQL
+    /// transaction: the server answers a `COMMIT` with an error, and rolls back. Statements after that error
+    /// or after a `ROLLBACK` cannot write, except behind a pooler; if the method then succeeds, the
+    /// participant sets the branch aside until its next start.
     fn confirm(
         &self,
         sql: &mut C,
@@ -131,7 +138,8 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not end its SQL transaction.
+    /// The method is retried until it succeeds. Like [`confirm`](Self::confirm), it must not end its SQL
+    /// transaction.
     fn cancel(
         &self,
         sql: &mut C,
@@ -183,7 +191,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
             Ok(Vote::Yes) => match self.add_reservation(&mut session, bytes).await {
-                // The SQL transaction stays open, because the record of the promise has to be written before the reservation is committed.
+                // The SQL transaction stays open, because the record of the promise has to be written before
+                // the reservation is committed.
                 Ok(()) if database.shares_journal() => {
                     call.finish(Some(Branch::Open(session)));
                     return Ok(yes());
@@ -280,8 +289,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             if redo.is_none_or(|redo| !redo.is_empty()) {
                 return database.release(transaction).await;
             }
-            // If there is no reservation, the record is kept: a late Prepare may need it, and no process would end a reservation without
-            // a record.
+            // If there is no reservation, the record is kept: a late Prepare may need it, and no process
+            // would end a reservation without a record.
             return self.end(transaction, End::Cancel).await.map(drop);
         }
         database
@@ -338,8 +347,8 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             settlement,
             self.database.shares_journal(),
         );
-        // Both checks are needed: this run may not have enabled the holds that another run has promised, and a lost reservation has no
-        // stored operation that names its holds.
+        // Both checks are needed: this run may not have enabled the holds that another run has promised, and
+        // a lost reservation has no stored operation that names its holds.
         if self.database.hold_expiry().is_enabled() || self.has_promised_holds(transaction).await? {
             server
                 .rows(&hold_table::settle(&server.names, transaction, settlement))

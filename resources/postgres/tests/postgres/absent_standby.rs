@@ -19,7 +19,8 @@ impl AbsentStandby {
             () = async { while probe.batch_execute(write).await.is_ok() {} } => panic!("a commit failed"),
             () = standby.select_waiting("pid") => {}
         }
-        // The `select` returns only after the blocked commit. Its result is ignored, because a repeated cancellation may make it fail.
+        // The `select` returns only after the blocked commit. Its result is ignored, because a repeated
+        // cancellation may make it fail.
         let _ = standby.cancel_waits(probe.batch_execute("select")).await;
         standby
     }

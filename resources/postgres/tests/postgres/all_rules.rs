@@ -10,7 +10,8 @@ use unanimo_testkit::{OpenError, Operations, Service, Storage};
 use crate::driver::Postgres;
 use crate::support::{Script, World, run};
 
-/// A vehicle with a single seat, for which transactions compete. Each run has its own vehicle and participant.
+/// A vehicle with a single seat, for which transactions compete. Each run has its own vehicle and
+/// participant.
 pub(crate) struct Vehicle {
     number: u32,
     world: Arc<World>,

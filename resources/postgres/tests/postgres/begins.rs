@@ -66,7 +66,8 @@ async fn forward(mut client: TcpStream, server: String, faults: Arc<Faults>) -> 
     }
 }
 
-/// A process without a data folder, with one connection for operations, and the number of operations that it has started.
+/// A process without a data folder, with one connection for operations, and the number of operations that it
+/// has started.
 async fn start(mut options: PostgresOptions) -> (Postgres, Arc<AtomicU32>) {
     (options.shares_journal, options.connections) = (true, 1);
     let (runs, postgres) = (Arc::<AtomicU32>::default(), Postgres::connect_with(options).await);

@@ -1,4 +1,5 @@
-//! Starts of a service with a data folder on the right and on wrong databases. The tests of MariaDB share this file.
+//! Starts of a service with a data folder on the right and on wrong databases. The tests of MariaDB share
+//! this file.
 
 use std::time::Duration;
 

@@ -73,7 +73,8 @@ async fn the_binding_does_not_advance_on_a_server_that_lacks_a_commit() {
     assert_eq!(table.open().await.unwrap(), Some(row));
 }
 
-/// The error must be `Unavailable`: after `Failed`, a participant with an unbound folder would start without checking the binding.
+/// The error must be `Unavailable`: after `Failed`, a participant with an unbound folder would start without
+/// checking the binding.
 #[tokio::test]
 async fn bindings_without_their_primary_key_are_unavailable() {
     let world = World::new("half_restored_bindings").await;

@@ -1,5 +1,6 @@
-//! The server answers a cancelled wait for its synchronous standby with a warning and a success. The call must not report a result that a
-//! failover would undo. The same applies to its retry, which finds the work already done.
+//! The server answers a cancelled wait for its synchronous standby with a warning and a success. The call
+//! must not report a result that a failover would undo. The same applies to its retry, which finds the work
+//! already done.
 
 use tokio::select;
 use unanimo_core::RequestHash;
@@ -46,7 +47,8 @@ async fn assert_unconfirmed<T>(
             matches!(error, Some(ResourceError::Unavailable { .. })),
             "{name} {attempt}: {error:?}"
         );
-        // The server sends its warning while the prepared transaction is still busy, which would fail a retry for another reason.
+        // The server sends its warning while the prepared transaction is still busy, which would fail a retry
+        // for another reason.
         let has_ended = "select not exists (select from pg_stat_activity where state = 'active' and query ~ '^(commit|rollback) prepared')";
         world.wait_until(has_ended).await;
     }
@@ -113,7 +115,8 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
     }
     settle().await.unwrap();
     holds.release(&hold).await.unwrap();
-    // One lamp is sold. The settled transaction's lamp stays reserved, because a settlement leaves the service's data to the operator.
+    // One lamp is sold. The settled transaction's lamp stays reserved, because a settlement leaves the
+    // service's data to the operator.
     assert_eq!(world.lamps().await, (18, 1));
 }
 

@@ -49,7 +49,8 @@ async fn a_killed_server_keeps_its_promises() {
     let error = postgres.prepare(transaction(3), take_seat(3)).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
     server.restart().unwrap();
-    // Commits first in this run, which still has the branches in memory, and then in the next run, which does not.
+    // Commits first in this run, which still has the branches in memory, and then in the next run, which does
+    // not.
     commit(&postgres, 1, first.clone()).await;
     let restarted = world.start().await;
     assert_eq!(restarted.prepared().await.unwrap(), [transaction(2)]);

@@ -1,4 +1,4 @@
-//! The service of `docs/postgres.md` at a real server.
+//! The service of `docs/guides/postgres.md` at a real server.
 
 use serde::Deserialize;
 use unanimo_client::Decision;
@@ -9,7 +9,7 @@ use crate::cluster::Shop;
 use crate::processes::submit_bytes;
 use crate::support::{World, connect, server_url};
 
-const PAGE: &str = include_str!("../../../../docs/postgres.md");
+const PAGE: &str = include_str!("../../../../docs/guides/postgres.md");
 
 /// The order that the page shows.
 const LAMP: &str = r#"{"id": 7, "item": "lamp"}"#;

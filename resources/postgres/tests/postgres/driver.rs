@@ -1,5 +1,5 @@
-//! The driver under test, and the SQL of the tests in that driver's style. Adapters for other drivers run the tests that depend on the
-//! driver, with their own version of this module.
+//! The driver under test, and the SQL of the tests in that driver's style. Adapters for other drivers run the
+//! tests that depend on the driver, with their own version of this module.
 
 use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, Kind, ToSql, Type, to_sql_checked};
@@ -12,8 +12,8 @@ pub(crate) const ACCEPTS_OTHER_NAMES: bool = true;
 
 /// Runs a statement without parameters.
 pub(crate) async fn execute(sql: &mut Sql, statement: &str) -> Result<(), BoxError> {
-    // Uses `execute` for inserts and notifications, to test its tracking of writes: after a known write the library does not ask the server
-    // whether the transaction has changes.
+    // Uses `execute` for inserts and notifications, to test its tracking of writes: after a known write the
+    // library does not ask the server whether the transaction has changes.
     match statement.starts_with("insert") || statement.starts_with("select pg_notify") {
         true => sql.execute(statement, &[]).await.map(drop)?,
         false => sql.client().batch_execute(statement).await?,

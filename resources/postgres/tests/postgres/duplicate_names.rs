@@ -1,4 +1,5 @@
-//! A service with a data folder that starts by mistake with the cluster and participant names of a running one.
+//! A service with a data folder that starts by mistake with the cluster and participant names of a running
+//! one.
 
 use unanimo_harness::PostgresServer;
 use unanimo_participant::ResourceManager as _;

@@ -48,7 +48,8 @@ impl Servers {
         self.world.wait_until(has_all).await;
     }
 
-    /// Waits until the participants have ended all their transactions, because a client learns the outcome earlier.
+    /// Waits until the participants have ended all their transactions, because a client learns the outcome
+    /// earlier.
     async fn wait_for_commits(&self) {
         let ended =
             "select not exists (select from unanimo_promises) and not exists (select from pg_prepared_xacts)";
@@ -71,7 +72,8 @@ impl Servers {
         standby
     }
 
-    /// Makes the primary read-only, which keeps its connections open, and promotes the standby. Returns a connection to the new primary.
+    /// Makes the primary read-only, which keeps its connections open, and promotes the standby. Returns a
+    /// connection to the new primary.
     async fn switch_over(&self) -> Client {
         for statement in [
             "alter system set default_transaction_read_only = on",
@@ -88,7 +90,8 @@ impl Servers {
         standby
     }
 
-    /// Kills the primary, and promotes the standby. Returns both servers, because another test could otherwise take the primary's port.
+    /// Kills the primary, and promotes the standby. Returns both servers, because another test could
+    /// otherwise take the primary's port.
     async fn fail_over(mut self) -> ([PostgresServer; 2], World) {
         self.primary.kill().unwrap();
         let standby = connect(&self.standby.url("postgres")).await;
@@ -98,7 +101,8 @@ impl Servers {
     }
 }
 
-/// The start check sees only the primary. PostgreSQL itself refuses a standby that could not take over all its prepared transactions.
+/// The start check sees only the primary. PostgreSQL itself refuses a standby that could not take over all
+/// its prepared transactions.
 #[tokio::test]
 async fn a_standby_with_fewer_slots_does_not_start() {
     let mut servers = Servers::start("fewer_slots").await;
@@ -157,7 +161,8 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     }
 }
 
-/// The cluster accepts a standby that lacks the commit, because the participant has not acknowledged that commit.
+/// The cluster accepts a standby that lacks the commit, because the participant has not acknowledged that
+/// commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
     let servers = Servers::start("uncommitted").await;
@@ -166,7 +171,8 @@ async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
     let mut options = shop.without_folder("uncommitted", 1);
     // The second commit fills the batch, and starts the sync.
     (options.sync_after, options.in_flight) = (HOUR, 4);
-    // The periodic registration, after thirty times the maximum backoff, would report a position that the standby lacks.
+    // The periodic registration, after thirty times the maximum backoff, would report a position that the
+    // standby lacks.
     options.retry_pause_max = Duration::from_secs(20);
     let sharing = Process::start(&servers.world.url, options).await;
     let other = Process::start(&elsewhere.url, shop.without_folder("not_uncommitted", 2)).await;
@@ -220,7 +226,8 @@ async fn a_stale_promoted_standby_is_refused() {
     let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
 
-    // A participant with a data folder detects the lost commits itself, before the next operation changes anything.
+    // A participant with a data folder detects the lost commits itself, before the next operation changes
+    // anything.
     let refused = submit(&shop, &[("with_folder", &seat(10))]);
     let reason = stop_reason(&alone).await;
     assert!(

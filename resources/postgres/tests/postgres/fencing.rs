@@ -1,5 +1,5 @@
-//! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a test neither polls its calls
-//! nor sends its heartbeats.
+//! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a
+//! test neither polls its calls nor sends its heartbeats.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::support::{Plan, Script, TIMEOUT, World, commit, fresh_folder, transac
 const PAUSED: &str = "127.0.0.1:1";
 const LIVE: &str = "127.0.0.1:2";
 
-/// Backdates the paused process's heartbeat, so that the process counts as dead without a wait of five seconds.
+/// Backdates the paused process's heartbeat, so that the process counts as dead without a wait of five
+/// seconds.
 const AGE_HEARTBEAT: &str =
     "update unanimo_processes set seen = seen - interval '1 hour' where address = '127.0.0.1:1'";
 

@@ -87,7 +87,8 @@ async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     assert!(world.taken().await.is_empty());
 }
 
-/// After a lost connection, the library needs the session's name to find a `PREPARE TRANSACTION` that is still running.
+/// After a lost connection, the library needs the session's name to find a `PREPARE TRANSACTION` that is
+/// still running.
 #[tokio::test]
 async fn an_operation_that_renames_its_session_is_a_no() {
     let world = World::new("renames").await;

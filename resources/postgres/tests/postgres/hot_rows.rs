@@ -34,7 +34,8 @@ pub(crate) async fn connect(world: &World, participant: &ParticipantOptions) -> 
     Postgres::connect_with(options).await.unwrap()
 }
 
-/// Submits all orders concurrently, each with one operation for the order service and one for the stock service.
+/// Submits all orders concurrently, each with one operation for the order service and one for the stock
+/// service.
 async fn sell_out(
     world: &World,
     shop: &Shop,
@@ -70,7 +71,8 @@ async fn sell_out(
     world.wait_until(&written).await;
 }
 
-/// Orders that wait for a row occupy connections. The row is released only by a commit, which also needs a connection.
+/// Orders that wait for a row occupy connections. The row is released only by a commit, which also needs a
+/// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn contended_orders_sell_out() {
     let (world, shop) = (create_stocked_world("hot_shop").await, Shop::start().await);
@@ -110,7 +112,8 @@ async fn contended_reservations_sell_out() {
     .await;
 }
 
-/// Orders occupy connections while they wait for the locks of other orders, whose commits also need connections.
+/// Orders occupy connections while they wait for the locks of other orders, whose commits also need
+/// connections.
 #[tokio::test]
 async fn orders_for_few_rows_all_succeed_through_few_connections() {
     let world = World::new("hot_rows").await;

@@ -1,4 +1,5 @@
-//! Interactive transactions of a service with two processes: a branch stays in the process that was called first.
+//! Interactive transactions of a service with two processes: a branch stays in the process that was called
+//! first.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -53,7 +54,8 @@ async fn call_with(
     Status::from_header_map(reply.headers()).map_or(Ok(()), Err)
 }
 
-/// Sets each heartbeat's timestamp an hour ahead, so that a late heartbeat does not make a process count as dead.
+/// Sets each heartbeat's timestamp an hour ahead, so that a late heartbeat does not make a process count as
+/// dead.
 async fn keep_alive(world: &World) {
     let trigger = "create or replace function keep_alive() returns trigger language plpgsql as \
                    $$ begin new.seen = now() + interval '1 hour'; return new; end $$; \
@@ -106,7 +108,8 @@ async fn the_decision_goes_to_the_process_that_was_joined() {
     options.inquiry_after = Duration::from_secs(3600);
     let joined = Process::start(&world.url, options).await;
     keep_alive(&world).await;
-    // A batch fails until the cluster knows both addresses, or if a stall makes the other process adopt a promise.
+    // A batch fails until the cluster knows both addresses, or if a stall makes the other process adopt a
+    // promise.
     let batches = async {
         for end in (16..).step_by(16) {
             let in_doubt = joined.participant.statistics().in_doubt;
@@ -171,7 +174,8 @@ async fn a_read_only_branch_is_bound_to_its_process() {
     for (name, port) in [("looking", 1), ("looking_reserving", 3)] {
         let (one, other) = (start(name, port).await, start(name, port + 1).await);
         keep_alive(&world).await;
-        // Coordinators choose a process by the transaction's id, so some vote requests reach the other process.
+        // Coordinators choose a process by the transaction's id, so some vote requests reach the other
+        // process.
         for _ in 0..8 {
             let transaction = shop.client().begin(TIMEOUT).await.unwrap();
             call_with(&one, &transaction, look.clone()).await.unwrap();

@@ -1,4 +1,5 @@
-//! The journal in the database: its forced writes, and data that differs from what the cluster has seen (R11).
+//! The journal in the database: its forced writes, and data that differs from what the cluster has seen
+//! (R11).
 
 use std::process::Command;
 use std::sync::Arc;
@@ -63,7 +64,8 @@ async fn a_stale_database_backup_is_refused() {
     let acknowledged = "select not exists (select from unanimo_promises)";
     let world = World { client, ..world };
     world.wait_until(acknowledged).await;
-    // A killed server would leak its shared memory, because the next start finds it only through the data that is replaced here.
+    // A killed server would leak its shared memory, because the next start finds it only through the data
+    // that is replaced here.
     server.stop().unwrap();
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&copy, &data).unwrap();
@@ -99,7 +101,8 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
     let next = Process::start_unregistered(&world.url, shop.without_folder("dumped", 2)).await;
     let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    // A refused start must not advance the position, or repeated starts would catch up with the cluster's witness.
+    // A refused start must not advance the position, or repeated starts would catch up with the cluster's
+    // witness.
     let position = "select max(position) from unanimo_participants";
     assert_eq!(
         world
@@ -219,7 +222,8 @@ async fn a_promise_costs_one_forced_write() {
             );
             let operation = match name {
                 "forced" => Script::new(&[&insert]).bytes(),
-                // A service may switch off `synchronous_commit`. The promise has to wait for the disk nevertheless.
+                // A service may switch off `synchronous_commit`. The promise has to wait for the disk
+                // nevertheless.
                 _ => Plan::new([&["set local synchronous_commit = off", &insert], &[], &[]]).bytes(),
             };
             submitted.push(submit_bytes(
@@ -256,7 +260,8 @@ async fn a_promise_costs_one_forced_write() {
     other.kill();
 }
 
-/// Creates a resource manager and its shared journal without starting a participant, and confirms the generation in place of the cluster.
+/// Creates a resource manager and its shared journal without starting a participant, and confirms the
+/// generation in place of the cluster.
 pub(crate) async fn start_registered(
     options: &PostgresOptions,
     address: &str,
@@ -270,7 +275,8 @@ pub(crate) async fn start_registered(
     (postgres, journal)
 }
 
-/// Delays deletions of records until this lock is released, so that another process can write its record first.
+/// Delays deletions of records until this lock is released, so that another process can write its record
+/// first.
 async fn delay_deletions(world: &World, lock: u32) {
     let delay = format!(
         "create function wait() returns trigger language plpgsql as \
@@ -281,8 +287,8 @@ async fn delay_deletions(world: &World, lock: u32) {
     world.client.batch_execute(&delay).await.unwrap();
 }
 
-/// Promises a transaction in this process once the other process releases the branch lock. Checks that `delayed_call`, the other process's
-/// late deletion, leaves the new record intact.
+/// Promises a transaction in this process once the other process releases the branch lock. Checks that
+/// `delayed_call`, the other process's late deletion, leaves the new record intact.
 async fn assert_later_promise_keeps_record(
     world: &World,
     (postgres, journal): (Postgres, Arc<dyn SharedJournal>),
@@ -537,7 +543,8 @@ async fn another_process_ends_a_promise_that_a_vacuum_waits_for() {
 
         let found = journal.find(tx).await.unwrap();
         assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
-        // These calls block on the table of marks, so they must time out and release the only connection for commits.
+        // These calls block on the table of marks, so they must time out and release the only connection for
+        // commits.
         let unknown = journal.find(transaction(9)).await.map(drop);
         for refused in [unknown, journal.close_below(transaction(1)).await] {
             let error = unanimo_core::error_chain(&refused.unwrap_err());
@@ -628,7 +635,8 @@ async fn assert_kind_is_refused(journal: &dyn SharedJournal) {
     assert!(error.to_string().contains("new participant name"), "{error}");
 }
 
-/// Each kind of promises has its own table of marks, so a process of the other kind would run a repeated Prepare again.
+/// Each kind of promises has its own table of marks, so a process of the other kind would run a repeated
+/// Prepare again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_process_with_another_promise_kind_is_refused() {
     for (name, first) in [("kind_prepared", 0), ("kind_reserved", 1)] {

@@ -1,4 +1,5 @@
-//! Logins that work with `psql`: by its environment variables and files, with channel binding, and to a server with an old certificate.
+//! Logins that work with `psql`: by its environment variables and files, with channel binding, and to a
+//! server with an old certificate.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;

@@ -148,7 +148,8 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
         "insert into orders values (1)",
     ];
     let postgres = world.start().await;
-    // Promises twice, because the second promise reuses the library's cached statement, which is a different code path.
+    // Promises twice, because the second promise reuses the library's cached statement, which is a different
+    // code path.
     for number in [1, 2] {
         let redo = yes(&postgres, number, Script::new(order).bytes()).await;
         postgres.commit(transaction(number), redo).await.unwrap();

@@ -16,7 +16,8 @@ use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
 use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
 
-/// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a reservation.
+/// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a
+/// reservation.
 async fn drop_first_commit_reply(world: &World) -> PostgresOptions {
     let mut options = world.options();
     let config: tokio_postgres::Config = options.url.parse().unwrap();
@@ -83,7 +84,8 @@ async fn a_shared_promise_survives_a_lost_reply() {
     assert_eq!(world.lamps().await, (19, 1));
 }
 
-/// The server defers a cancellation during a commit, and reports it after the commit, when it logs the statement's duration.
+/// The server defers a cancellation during a commit, and reports it after the commit, when it logs the
+/// statement's duration.
 #[tokio::test]
 async fn a_cancelled_commit_leaves_nothing_after_an_abort() {
     async fn vote_and_abort(world: &World, manager: impl ResourceManager, operation: Bytes) {

@@ -1,5 +1,5 @@
-//! A cluster that replaces a lost one relies on committed members to repeat their Yes, even if their operations would vote differently when
-//! they run again.
+//! A cluster that replaces a lost one relies on committed members to repeat their Yes, even if their
+//! operations would vote differently when they run again.
 
 use std::time::Duration;
 
@@ -20,8 +20,9 @@ const IDENTITIES: &str =
 
 const MEMBERS: [&str; 2] = ["lost_writer", "lost_reader"];
 
-/// The statements of both members. When repeated, the writer's statement fails immediately in the first request, and at
-/// `PREPARE TRANSACTION` in the second. In the third it changes nothing, and the reader's statement fails.
+/// The statements of both members. When repeated, the writer's statement fails immediately in the first
+/// request, and at `PREPARE TRANSACTION` in the second. In the third it changes nothing, and the reader's
+/// statement fails.
 const REQUESTS: [[&str; 2]; 3] = [
     ["insert into seats values (1, 'a')", "select 1"],
     ["insert into rooms values (1)", "select 1"],

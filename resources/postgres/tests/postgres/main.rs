@@ -1,13 +1,13 @@
 //! Tests on real PostgreSQL servers.
 //!
-//! The first modules run with every driver: they test how the library handles connections, statements, failures, interruptions and open
-//! transactions of the service's driver. The other modules run only with `tokio-postgres`: they test the library's own connections and its
-//! pools.
+//! The first modules run with every driver: they test how the library handles connections, statements,
+//! failures, interruptions and open transactions of the service's driver. The other modules run only with
+//! `tokio-postgres`: they test the library's own connections and its pools.
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-// These modules run with every driver. The test harness starts tests in alphabetical order, so the module with the slowest tests is named
-// to sort first.
+// These modules run with every driver. The test harness starts tests in alphabetical order, so the module
+// with the slowest tests is named to sort first.
 mod all_rules;
 mod client_certificates;
 mod cluster;

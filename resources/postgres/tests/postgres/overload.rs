@@ -1,4 +1,5 @@
-//! An exhausted connection pool refuses an operation before its transaction's deadline, even with a much longer operation timeout.
+//! An exhausted connection pool refuses an operation before its transaction's deadline, even with a much
+//! longer operation timeout.
 
 use std::convert::Infallible;
 use std::time::Duration;

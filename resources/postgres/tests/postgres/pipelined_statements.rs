@@ -1,4 +1,5 @@
-//! Operations that run their statements concurrently. The vote depends on the error that has aborted the SQL transaction.
+//! Operations that run their statements concurrently. The vote depends on the error that has aborted the SQL
+//! transaction.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -13,7 +13,8 @@ use crate::support::{
     Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, no, take_seat, transaction, vote, yes,
 };
 
-/// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that the other tests use.
+/// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that
+/// the other tests use.
 #[derive(Clone, Copy)]
 enum PathSource {
     Role,
@@ -33,7 +34,8 @@ impl Pooler {
         Self::start_with(name, mode, "extra_float_digits", PathSource::Role).await
     }
 
-    /// Like [`start`](Self::start), for a pooler that drops the `ignored` startup parameters instead of refusing them.
+    /// Like [`start`](Self::start), for a pooler that drops the `ignored` startup parameters instead of
+    /// refusing them.
     async fn start_with(name: &str, mode: &str, ignored: &str, source: PathSource) -> (Self, World) {
         let mut world = World::new(name).await;
         let (path, connect_query) = match source {
@@ -59,10 +61,12 @@ impl Pooler {
     }
 }
 
-/// Leaves prepared statements in some of the pooler's sessions, as other processes would, under the names that this driver will use.
+/// Leaves prepared statements in some of the pooler's sessions, as other processes would, under the names
+/// that this driver will use.
 async fn leave_statements(world: &World) {
     let clients = join_all((0..4).map(|_| connect(&world.url))).await;
-    // Prepares a statement to learn the driver's current statement number: one counter numbers the statements of all its connections.
+    // Prepares a statement to learn the driver's current statement number: one counter numbers the statements
+    // of all its connections.
     let own = world.client.prepare("select 1").await.unwrap();
     let own = format!("{own:?}");
     let (_, rest) = own.split_once("name: \"s").unwrap();
@@ -110,7 +114,8 @@ async fn each_transaction_may_run_in_another_session() {
     commit(&earlier, 1, redo[0].clone()).await;
     earlier.abort(transaction(2), None).await.unwrap();
 
-    // A restart ends this participant's open SQL transaction, but not that of another client, which has no `application_name`.
+    // A restart ends this participant's open SQL transaction, but not that of another client, which has no
+    // `application_name`.
     let open = take_seat(30);
     earlier.prepare(transaction(30), open).await.unwrap();
     let other = connect(&world.url).await;
@@ -171,7 +176,8 @@ async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
     assert_eq!(world.taken().await, [1]);
 }
 
-/// Nothing listens on the last host. Its connection error must not hide the refusal that identifies the first host as a pooler.
+/// Nothing listens on the last host. Its connection error must not hide the refusal that identifies the first
+/// host as a pooler.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_of_two_poolers_may_be_down() {
     let (pooler, mut world) = Pooler::start("pooled_twice", "transaction").await;

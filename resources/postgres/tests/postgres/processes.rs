@@ -1,4 +1,5 @@
-//! Several processes of a service without a data folder. The journal is in the database, and any process may die.
+//! Several processes of a service without a data folder. The journal is in the database, and any process may
+//! die.
 
 use std::time::Duration;
 
@@ -98,7 +99,8 @@ async fn a_restarted_process_recovers_its_promise() {
         .unwrap();
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     world.wait_until("select count(*) = 3 from seats").await;
-    // Each commit deletes its promise record and leaves a mark, which remains until the transaction's id is closed.
+    // Each commit deletes its promise record and leaves a mark, which remains until the transaction's id is
+    // closed.
     world.wait_until("select count(*) = 3 from unanimo_marks").await;
     world
         .wait_until("select not exists (select from unanimo_promises)")
@@ -131,7 +133,8 @@ impl Pair {
             processes.push(start(&world.url, shop.without_folder(name, port)).await);
         }
         let other = Process::start(&world.url, shop.without_folder("other", 3)).await;
-        // Waits for the heartbeats of all three processes, so that a call may reach either process of the pair.
+        // Waits for the heartbeats of all three processes, so that a call may reach either process of the
+        // pair.
         world
             .wait_until("select count(*) = 3 from unanimo_processes")
             .await;
@@ -275,7 +278,8 @@ async fn a_process_dies_between_its_reservation_and_the_decision() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_orphaned_promise_is_resolved_by_inquiry() {
     let pair = Pair::start("orphaned").await;
-    // Simulates the crash of the process and of the leader: the transaction is prepared, and no coordinator knows it.
+    // Simulates the crash of the process and of the leader: the transaction is prepared, and no coordinator
+    // knows it.
     let world = &pair.world;
     let transaction = pair.shop.client().new_transaction();
     let record = "select record from unanimo_promises where participant = 'shop/orphaned'";
@@ -300,7 +304,7 @@ async fn an_orphaned_promise_is_resolved_by_inquiry() {
         .batch_execute("select pg_advisory_unlock(74)")
         .await
         .unwrap();
-    // The leader requests the votes again, and the other participant has never received the transaction, so the
-    // orphan's decision is Abort.
+    // The leader requests the votes again, and the other participant has never received the transaction, so
+    // the orphan's decision is Abort.
     pair.expect_commit(submitted, 1).await;
 }

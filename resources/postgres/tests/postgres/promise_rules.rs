@@ -1,4 +1,5 @@
-//! A promise that an administrator rolls back, and wrappers that forward too little. The tests of MariaDB share this file.
+//! A promise that an administrator rolls back, and wrappers that forward too little. The tests of MariaDB
+//! share this file.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,18 +10,19 @@ use unanimo_core::coordinator::MAX_APPLIED_WAIT;
 const INITIATORS: usize = 8;
 /// A `sync_after` that outlasts the wait of an answer, so that only notices are in time.
 pub(crate) const SLOW_SYNC: Duration = Duration::from_secs(3);
-/// The answers of one initiator that may name a member after a quick vote, besides a tenth of its reads. A stall causes one a second.
+/// The answers of one initiator that may name a member after a quick vote, besides a tenth of its reads. A
+/// stall causes one a second.
 const LATE_ANSWERS: usize = 30;
 /// A vote that takes longer shows a saturated machine, on which members are late although their notices work.
 const QUICK_VOTE: Duration = Duration::from_millis(300);
 /// How long an initiator tries to get one commit that all members have applied in time.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Commits transactions with distinct numbers, and requires that `finds` sees each one as soon as it is answered. `UNANIMO_READS` sets the
-/// number of reads.
+/// Commits transactions with distinct numbers, and requires that `finds` sees each one as soon as it is
+/// answered. `UNANIMO_READS` sets the number of reads.
 ///
-/// An answer that names a member, as after a stall, promises nothing and is not followed by a read. It must have waited its full time.
-/// A transaction that a stall aborts is replaced by the next one.
+/// An answer that names a member, as after a stall, promises nothing and is not followed by a read. It must
+/// have waited its full time. A transaction that a stall aborts is replaced by the next one.
 pub(crate) async fn read_after_each_commit(
     commit: impl AsyncFn(usize) -> Answer,
     finds: impl AsyncFn(usize) -> bool,

@@ -14,8 +14,8 @@ async fn connect(world: &World, participant: &ParticipantOptions) -> Postgres {
     Postgres::connect_with(options).await.unwrap()
 }
 
-/// Each transaction inserts one row through a prepared transaction, and one through a reservation. Each member has a process for each of
-/// these options.
+/// Each transaction inserts one row through a prepared transaction, and one through a reservation. Each
+/// member has a process for each of these options.
 async fn read_from(
     world: &World,
     shop: &Shop,

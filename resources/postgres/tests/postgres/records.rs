@@ -57,7 +57,8 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
     settling.await.unwrap().unwrap();
 }
 
-/// The isolation level of the database user must apply only to operations, not to the library's own statements.
+/// The isolation level of the database user must apply only to operations, not to the library's own
+/// statements.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
     let world = World::new("isolated").await;
@@ -115,7 +116,8 @@ async fn records_left_by_a_crash_are_replaced() {
     }
 }
 
-/// Takes a seat twice. The future of the second statement is polled once, which sends the statement, and dropped.
+/// Takes a seat twice. The future of the second statement is polled once, which sends the statement, and
+/// dropped.
 async fn take_twice(sql: &mut Sql, seat: i32) -> Result<Vote, BoxError> {
     let take = "insert into seats values ($1, 'a')";
     sql.execute(take, &[&seat]).await?;
@@ -123,7 +125,8 @@ async fn take_twice(sql: &mut Sql, seat: i32) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// The server releases the branch's lock when the statement fails, so another process can prepare the same branch meanwhile.
+/// The server releases the branch's lock when the statement fails, so another process can prepare the same
+/// branch meanwhile.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alone() {
     let world = World::new("dropped_statement").await;
@@ -150,8 +153,8 @@ async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alo
     }
 }
 
-/// Makes three promises, and lists the open ones. Simulates a crash between the commit of the first promise and the deletion of its record,
-/// and the loss of the second promise's record.
+/// Makes three promises, and lists the open ones. Simulates a crash between the commit of the first promise
+/// and the deletion of its record, and the loss of the second promise's record.
 async fn list_open_promises(
     world: &World,
     service: &impl ResourceManager,
@@ -255,7 +258,8 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     let settings = [("max_prepared_transactions", "400")];
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "no_standby").await;
-    // Shifts the participant's `now()` a minute ahead, so that any session that waits for the standby counts as stalled.
+    // Shifts the participant's `now()` a minute ahead, so that any session that waits for the standby counts
+    // as stalled.
     let clock = "create function no_standby.now() returns timestamptz language sql \
                  as $$ select pg_catalog.now() + interval '1 minute' $$";
     world.client.batch_execute(clock).await.unwrap();
@@ -371,7 +375,8 @@ async fn blocked_lookups_leave_connections_for_commits() {
     let block = "begin; lock table unanimo_participants";
     world.client.batch_execute(block).await.unwrap();
     let committing = async {
-        // The first query of a lookup does not block, so an earlier commit would get a connection even without the bulkhead.
+        // The first query of a lookup does not block, so an earlier commit would get a connection even
+        // without the bulkhead.
         let is_blocked = "select exists (select from pg_locks where relation = 'unanimo_participants'::regclass and not granted)";
         world.wait_until(is_blocked).await;
         service.commit(transaction(1), Bytes::new()).await

@@ -20,7 +20,8 @@ fn take_sofa() -> Bytes {
     plan.bytes()
 }
 
-/// Starts one process's resource manager and shared journal, and confirms its generation as if the cluster had registered it.
+/// Starts one process's resource manager and shared journal, and confirms its generation as if the cluster
+/// had registered it.
 pub(crate) async fn start_process(
     mut options: PostgresOptions,
     address: &str,
@@ -57,7 +58,8 @@ async fn any_process_can_apply_a_decision_exactly_once() {
     assert_owned_elsewhere().await;
     let promise = journal.promise(transaction(1), request, record.clone()).await;
     assert!(matches!(promise.unwrap(), Promise::Yes(_)));
-    // The second process must not vote No for "sold out": the first has reserved the sofa for the same transaction.
+    // The second process must not vote No for "sold out": the first has reserved the sofa for the same
+    // transaction.
     assert_owned_elsewhere().await;
     // This redo is older than the promise, so an abort with it does not affect the promise.
     first.abort(transaction(1), Some(held)).await.unwrap();
@@ -181,7 +183,8 @@ async fn an_abort_waits_for_an_uncommitted_reservation_and_cancels_it() {
     );
 }
 
-/// One process may still be committing the reservation of a late Prepare while another process applies the Abort, and closes the id.
+/// One process may still be committing the reservation of a late Prepare while another process applies the
+/// Abort, and closes the id.
 #[tokio::test]
 async fn a_reservation_that_is_being_committed_keeps_its_record() {
     let world = World::with_stock("late_reservation").await;
@@ -214,7 +217,8 @@ async fn a_reservation_that_is_being_committed_keeps_its_record() {
         "select pg_advisory_unlock(hashtext(current_schema)); drop trigger wait on unanimo_reservations";
     world.client.batch_execute(unlock).await.unwrap();
     assert!(matches!(promise.await.unwrap().unwrap(), Promise::Yes(_)));
-    // The record has survived, so if the `late` process dies, another can find the promise, inquire, and cancel the reservation.
+    // The record has survived, so if the `late` process dies, another can find the promise, inquire, and
+    // cancel the reservation.
     let found = other_journal.find(transaction(1)).await.unwrap();
     assert!(matches!(found, Lookup::Promised { .. }), "{found:?}");
     other.abort(transaction(1), Some(Bytes::new())).await.unwrap();
@@ -238,7 +242,8 @@ async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
     let error = vote(1).await.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");
     assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
-    // The second process also does not vote No if only the first process, which may be a later version, can parse the operation.
+    // The second process also does not vote No if only the first process, which may be a later version, can
+    // parse the operation.
     let unparsed = second.prepare(transaction(1), "unknown kind".into()).await;
     let error = unparsed.unwrap_err().to_string();
     assert!(error.contains("another process"), "{error}");

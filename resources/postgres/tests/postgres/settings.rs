@@ -197,7 +197,8 @@ async fn a_service_with_reservations_needs_connections_for_its_decisions() {
     assert!(error.contains("max_connections is 300"), "{error}");
 }
 
-/// With the default keepalives, the server would keep a process's locks for minutes to hours after the process's machine loses power.
+/// With the default keepalives, the server would keep a process's locks for minutes to hours after the
+/// process's machine loses power.
 #[tokio::test]
 async fn operation_sessions_have_tcp_keepalives() {
     let world = World::new("probes").await;
@@ -440,8 +441,8 @@ async fn decisions_ignore_the_users_statement_timeout() {
     assert_eq!(timeout.get::<_, String>(0), "0");
 }
 
-/// If `statement_timeout` interrupted `PREPARE TRANSACTION` while it waits for a synchronous standby, the server would report success
-/// although the standby lacks the promise.
+/// If `statement_timeout` interrupted `PREPARE TRANSACTION` while it waits for a synchronous standby, the
+/// server would report success although the standby lacks the promise.
 #[tokio::test]
 async fn prepare_overrides_unsafe_session_settings() {
     let world = World::new("promise_settings").await;

@@ -1,4 +1,5 @@
-//! A proxy whose connections stop answering without a reset, as when a server's machine fails and another one takes its name.
+//! A proxy whose connections stop answering without a reset, as when a server's machine fails and another one
+//! takes its name.
 
 use std::future::pending;
 use std::time::Duration;

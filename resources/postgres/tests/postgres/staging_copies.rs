@@ -68,7 +68,8 @@ impl Copies {
             client: connect(&staging_url).await,
             url: staging_url,
         };
-        // Ages the dump. With a recent heartbeat of the original in it, the copy would register both addresses for some seconds.
+        // Ages the dump. With a recent heartbeat of the original in it, the copy would register both
+        // addresses for some seconds.
         let aged = "update unanimo_processes set seen = seen - interval '1 hour'";
         if !has_folder {
             staging.client.batch_execute(aged).await.unwrap();

@@ -24,7 +24,8 @@ async fn wait_for(metrics: &Snapshotter, name: &str, condition: impl Fn(f64) -> 
     .await;
 }
 
-/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all gauges.
+/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all
+/// gauges.
 async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
     wait_for_snapshot(metrics, |gauges| {
         values

@@ -115,7 +115,8 @@ async fn server_certificates_are_verified() {
     let connector = Connector::new(&url, None, "log").await.unwrap();
     connector.replicate().await.unwrap();
 
-    // Connects directly with the driver that runs operations, because that driver may have its own rules for certificates.
+    // Connects directly with the driver that runs operations, because that driver may have its own rules for
+    // certificates.
     let connect = async |host: &str, trust: Trust| {
         let url = format!("{}&sslmode=require", world.url.replace("127.0.0.1", host));
         // Fails on a system without CA certificates, because no server is trusted there.
@@ -138,7 +139,8 @@ async fn server_certificates_are_verified() {
         assert_eq!(connect(host, trust.clone()).await, is_trusted, "{host} {trust:?}");
     }
 
-    // No driver may ignore `channel_binding=require`. This server asks for no password, so it cannot bind the channel.
+    // No driver may ignore `channel_binding=require`. This server asks for no password, so it cannot bind the
+    // channel.
     let bound = format!("{}&sslmode=require&channel_binding=require", world.url);
     let driver = Driver::new(Some(&Trust::Anyone)).unwrap();
     let error = driver

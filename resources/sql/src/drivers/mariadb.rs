@@ -1,4 +1,5 @@
-//! Adapters for the library's connections to MariaDB: the SQL transaction of a branch or a reservation, and a consumer's own connections.
+//! Adapters for the library's connections to MariaDB: the SQL transaction of a branch or a reservation, and a
+//! consumer's own connections.
 
 use std::mem::take;
 use std::ops::{Deref, DerefMut};
@@ -18,8 +19,9 @@ use crate::mariadb::connector::{Connector, SessionKey};
 use crate::mariadb::sql::Sql as Branch;
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
-/// Begins a transaction with a savepoint. Disables autocommit, which would commit any statements that a handler runs after the server has
-/// rolled back. Such statements begin another transaction instead, whose missing savepoint makes `COMMIT` fail.
+/// Begins a transaction with a savepoint. Disables autocommit, which would commit any statements that a
+/// handler runs after the server has rolled back. Such statements begin another transaction instead, whose
+/// missing savepoint makes `COMMIT` fail.
 const BEGIN: &str = "set @unanimo_autocommit = @@autocommit; set autocommit = 0; \
      start transaction; savepoint unanimo_transaction";
 
@@ -51,14 +53,15 @@ impl Sql for Branch {
 
 /// A service's MariaDB or MySQL database, for consumers, sagas and the HTTP layer.
 ///
-/// The server ends a transaction that is idle for five minutes, or for the server's `idle_transaction_timeout` if that is set. MySQL closes any
-/// connection that is idle for five minutes.
+/// The server ends a transaction that is idle for five minutes, or for the server's
+/// `idle_transaction_timeout` if that is set. MySQL closes any connection that is idle for five minutes.
 #[derive(Clone)]
 pub struct MariaDbConnector(Arc<Connector>);
 
 impl MariaDbConnector {
-    /// Takes a connection string of `unanimo-mariadb`: `mariadb://…`. `issuers` is a PEM file of trusted CA certificates, which
-    /// replace those of the operating system. A password in a file is read for each connection, so that a changed one needs no restart.
+    /// Takes a connection string of `unanimo-mariadb`: `mariadb://…`. `issuers` is a PEM file of trusted CA
+    /// certificates, which replace those of the operating system. A password in a file is read for each
+    /// connection, so that a changed one needs no restart.
     ///
     /// # Errors
     ///
@@ -91,24 +94,26 @@ impl Database for MariaDbConnector {
 
 /// A connection of a [`MariaDbConnector`], in whose transactions a handler can also store its effects.
 ///
-/// [`begin`](Connection::begin) disables autocommit until [`commit`](Connection::commit) or [`rollback`](Connection::rollback), so end the
-/// transaction with these, not with SQL. If the transaction has already ended, as after a deadlock or the implicit commit of DDL, `commit`
-/// rolls back the later statements, and returns an error. It also fails after an error in an unread result. It does not detect an ignored
-/// error of a statement that runs directly on the [`Conn`]: MariaDB commits the remaining statements.
+/// [`begin`](Connection::begin) disables autocommit until [`commit`](Connection::commit) or
+/// [`rollback`](Connection::rollback), so end the transaction with these, not with SQL. If the transaction
+/// has already ended, as after a deadlock or the implicit commit of DDL, `commit` rolls back the later
+/// statements, and returns an error. It also fails after an error in an unread result. It does not detect an
+/// ignored error of a statement that runs directly on the [`Conn`]: MariaDB commits the remaining statements.
 pub struct MariaDbConnection {
     connection: CheckedConnection,
     connector: Arc<Connector>,
     key: SessionKey,
     /// Whether `begin` was called since the last commit or rollback.
     has_begun: bool,
-    /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB would still commit the other
-    /// statements. Statements that run directly on the [`Conn`] are not tracked.
+    /// Whether [`Sql::execute`] or [`Connection::query`] has failed since the transaction began: MariaDB
+    /// would still commit the other statements. Statements that run directly on the [`Conn`] are not tracked.
     has_failed: bool,
 }
 
 impl Drop for MariaDbConnection {
-    /// Kills the session if a statement may be running. The server does not notice a closed socket while it waits for a row lock, so
-    /// abandoned sessions would keep their locks, and exhaust the server's connections.
+    /// Kills the session if a statement may be running. The server does not notice a closed socket while it
+    /// waits for a row lock, so abandoned sessions would keep their locks, and exhaust the server's
+    /// connections.
     fn drop(&mut self) {
         if self.connection.may_be_running()
             && let Ok(runtime) = Handle::try_current()
@@ -187,8 +192,9 @@ impl Connection for MariaDbConnection {
     }
 
     async fn begin(&mut self) -> Result<(), BoxError> {
-        // Checks explicitly that the driver is not returning replies to earlier statements. A reply's transaction status cannot reveal that
-        // here, because the service may have begun and ended transactions of its own.
+        // Checks explicitly that the driver is not returning replies to earlier statements. A reply's
+        // transaction status cannot reveal that here, because the service may have begun and ended
+        // transactions of its own.
         self.connection.check_replies().await?;
         let begin = if self.has_begun { BEGIN_AGAIN } else { BEGIN };
         self.has_begun = true;

@@ -24,8 +24,8 @@ pub use self::tokio_postgres::{CachingClient, StatementCache};
 const LAGGING_REPLY: &str = "the driver returned the reply to an earlier statement, such as an unfinished or refused COPY; the outcome is \
                              unknown, drop the connection";
 
-/// A startup option that the server turns into a session setting, whereas a pooler refuses or ignores it. This shows whether the
-/// connection leads through a pooler.
+/// A startup option that the server turns into a session setting, whereas a pooler refuses or ignores it.
+/// This shows whether the connection leads through a pooler.
 #[cfg(any(feature = "postgres", feature = "sqlx", feature = "sqlx08"))]
 pub(crate) const REACHES_SERVER: &str = "unanimo.reaches_server";
 

@@ -9,14 +9,15 @@ use mysql_async::{Conn, Params, Transaction, Value as Parameter};
 
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
-/// The prefix of this library's tables, whose text columns are binary or UTF-8. A service's own tables may have any character set, so texts
-/// for those tables have to go through the server's conversion.
+/// The prefix of this library's tables, whose text columns are binary or UTF-8. A service's own tables may
+/// have any character set, so texts for those tables have to go through the server's conversion.
 const OWN_TABLES: &str = "unanimo_";
 
 const UNUSABLE: &str =
     "the connection is closed, or a statement on it was cancelled in flight; connect again";
 
-/// Fails if the future of a statement was dropped before its reply: the next statement would receive that reply.
+/// Fails if the future of a statement was dropped before its reply: the next statement would receive that
+/// reply.
 pub fn check_usable(connection: &Conn) -> Result<(), BoxError> {
     match connection.is_disconnected() {
         true => Err(UNUSABLE.into()),
@@ -63,13 +64,15 @@ async fn execute(
 
 /// The driver's form of a statement and its parameters.
 ///
-/// The driver sends bytes as text, and the server converts texts to the character set of the session. A handler may have changed this
-/// character set, even in an earlier transaction. So values that the conversion could damage are sent as base64.
+/// The driver sends bytes as text, and the server converts texts to the character set of the session. A
+/// handler may have changed this character set, even in an earlier transaction. So values that the conversion
+/// could damage are sent as base64.
 pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'static, str>, Params) {
     let has_protected = values
         .iter()
         .any(|value| protected_bytes(statement, value).is_some());
-    // With a question mark in a literal or a comment, the positions of the parameters are unclear. Then all values are sent as they are.
+    // With a question mark in a literal or a comment, the positions of the parameters are unclear. Then all
+    // values are sent as they are.
     if !has_protected || statement.matches('?').count() != values.len() {
         let parameters = values.iter().map(parameter).collect();
         return (Cow::Borrowed(statement), Params::Positional(parameters));

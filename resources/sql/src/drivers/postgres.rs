@@ -1,4 +1,5 @@
-//! Adapters for the library's connections to PostgreSQL: the SQL transaction of a branch or a reservation, and a consumer's own connections.
+//! Adapters for the library's connections to PostgreSQL: the SQL transaction of a branch or a reservation,
+//! and a consumer's own connections.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,14 +31,15 @@ impl Sql for Branch {
 
 /// A service's PostgreSQL database, for consumers, sagas and the HTTP layer.
 ///
-/// The server ends a handler's transaction that is idle for five minutes, or for `idle_in_transaction_session_timeout` if that is not zero.
-/// Behind a pooler only that setting applies.
+/// The server ends a handler's transaction that is idle for five minutes, or for
+/// `idle_in_transaction_session_timeout` if that is not zero. Behind a pooler only that setting applies.
 #[derive(Clone)]
 pub struct PostgresConnector(Arc<Connector>);
 
 impl PostgresConnector {
-    /// Connects once, to check the settings. The connection string has the format of `unanimo-postgres`: `postgres://…`. A password in a
-    /// file is read for each connection, so that a changed one needs no restart.
+    /// Connects once, to check the settings. The connection string has the format of `unanimo-postgres`:
+    /// `postgres://…`. A password in a file is read for each connection, so that a changed one needs no
+    /// restart.
     ///
     /// # Errors
     ///
@@ -66,12 +68,14 @@ impl Database for PostgresConnector {
 
 /// A connection of a [`PostgresConnector`], in whose transactions a handler can also store its effects.
 ///
-/// After any error, including a failed commit, call [`rollback`](Connection::rollback), or drop the connection.
+/// After any error, including a failed commit, call [`rollback`](Connection::rollback), or drop the
+/// connection.
 pub struct PostgresConnection {
-    // Declared before `statements`, so that it is dropped first: the end of the session frees all prepared statements without a message for
-    // each.
+    // Declared before `statements`, so that it is dropped first: the end of the session frees all prepared
+    // statements without a message for each.
     connection: Branch,
-    /// The prepared statements. `None` if the connection goes through a pooler, which may run the next transaction in another session.
+    /// The prepared statements. `None` if the connection goes through a pooler, which may run the next
+    /// transaction in another session.
     statements: Option<StatementCache>,
 }
 
@@ -79,7 +83,8 @@ pub struct PostgresConnection {
 type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
 impl PostgresConnection {
-    /// Runs a statement, and returns the number of rows that it changed. Statements are prepared once for each connection.
+    /// Runs a statement, and returns the number of rows that it changed. Statements are prepared once for
+    /// each connection.
     ///
     /// # Errors
     ///
@@ -133,8 +138,8 @@ impl PostgresConnection {
         Ok(self.connection.client())
     }
 
-    /// Runs statements in one round trip, and returns their row counts. The driver sends each request when its future is first polled, so
-    /// they keep their order.
+    /// Runs statements in one round trip, and returns their row counts. The driver sends each request when
+    /// its future is first polled, so they keep their order.
     async fn pipeline(&mut self, statements: &[Step<'_>]) -> Result<Vec<u64>, BoxError> {
         let (script, others) = split_script(statements);
         let mut prepared = Vec::with_capacity(others.len());
@@ -154,7 +159,8 @@ impl PostgresConnection {
         };
         let (reply, rows) = match self.statements {
             Some(_) => try_join(reply, try_join_all(executions)).await?,
-            // Step by step: if the script fails outside of a transaction, a pooler could run the rest in another client's session.
+            // Step by step: if the script fails outside of a transaction, a pooler could run the rest in
+            // another client's session.
             None => (reply.await?, try_join_all(executions).await?),
         };
         check_reply(&reply, statements.len() - others.len())?;
@@ -204,8 +210,8 @@ impl Connection for PostgresConnection {
     }
 
     async fn commit(&mut self) -> Result<(), BoxError> {
-        // After a failed statement, a bare `commit` would roll back but report success. The server rejects the `select`, which exposes the
-        // failure.
+        // After a failed statement, a bare `commit` would roll back but report success. The server rejects
+        // the `select`, which exposes the failure.
         check_reply(
             &self.connection.client().simple_query("select 1; commit").await?,
             2,
@@ -254,7 +260,8 @@ async fn execute(
 ) -> Result<u64, Error> {
     match prepared {
         Some(prepared) => client.execute(prepared, &parameters(values)).await,
-        // Sends statement and parameters together, because a pooler may use another session for each message outside of a transaction.
+        // Sends statement and parameters together, because a pooler may use another session for each message
+        // outside of a transaction.
         None => client.execute_typed(statement, &typed(values)).await,
     }
 }
@@ -266,8 +273,8 @@ fn row_counts(reply: &[SimpleQueryMessage]) -> impl Iterator<Item = u64> {
     })
 }
 
-/// Fails unless a reply covers this many statements. After a refused `COPY` the server sends an extra, empty reply, which the
-/// driver gives to the next statement.
+/// Fails unless a reply covers this many statements. After a refused `COPY` the server sends an extra, empty
+/// reply, which the driver gives to the next statement.
 fn check_reply(reply: &[SimpleQueryMessage], statements: usize) -> Result<(), BoxError> {
     match row_counts(reply).count() == statements {
         true => Ok(()),

@@ -1,4 +1,5 @@
-//! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a service's database.
+//! Adapters for sqlx 0.9 and 0.8 on PostgreSQL: connections, including `&mut *transaction`, and pools as a
+//! service's database.
 
 use futures::TryStreamExt as _;
 
@@ -22,8 +23,9 @@ macro_rules! bind {
     }};
 }
 
-/// Raises sqlx's count of open transactions to one, so that a transaction that a handler begins is a savepoint. Otherwise its COMMIT would
-/// end the outer transaction. If a handler's `begin` fails or is dropped, sqlx rolls back the outer transaction, and the count is zero.
+/// Raises sqlx's count of open transactions to one, so that a transaction that a handler begins is a
+/// savepoint. Otherwise its COMMIT would end the outer transaction. If a handler's `begin` fails or is
+/// dropped, sqlx rolls back the outer transaction, and the count is zero.
 macro_rules! raise_count {
     ($sqlx:ident, $connection:expr) => {
         if !$sqlx::Connection::is_in_transaction(&$connection) {
@@ -33,8 +35,8 @@ macro_rules! raise_count {
     };
 }
 
-/// Fails if sqlx has rolled back the outer transaction. A transaction count of zero does not prove a rollback, because a service's own
-/// connection also has that count, so this asks the server.
+/// Fails if sqlx has rolled back the outer transaction. A transaction count of zero does not prove a
+/// rollback, because a service's own connection also has that count, so this asks the server.
 macro_rules! ensure_open {
     ($sqlx:ident, $connection:expr) => {
         if !$sqlx::Connection::is_in_transaction(&$connection) {
@@ -43,8 +45,9 @@ macro_rules! ensure_open {
     };
 }
 
-/// Ends the transaction with statements that select `$echo`, and fails unless the reply contains that value. sqlx does not count the reply
-/// to a `COPY` whose `finish` is dropped, and gives each later statement the reply to its predecessor.
+/// Ends the transaction with statements that select `$echo`, and fails unless the reply contains that value.
+/// sqlx does not count the reply to a `COPY` whose `finish` is dropped, and gives each later statement the
+/// reply to its predecessor.
 macro_rules! end_with_echo {
     ($sqlx:ident, $connection:expr, $statements:literal, $echo:literal) => {{
         let rows = $sqlx::Executor::fetch_all($connection, $sqlx::raw_sql($statements)).await?;
@@ -56,7 +59,8 @@ macro_rules! end_with_echo {
     }};
 }
 
-/// Runs statements, those without parameters at their start as one text, and returns their row counts. `$text` makes that text a query.
+/// Runs statements, those without parameters at their start as one text, and returns their row counts.
+/// `$text` makes that text a query.
 macro_rules! execute_all {
     ($sqlx:ident, $text:expr, $connection:expr, $statements:expr) => {{
         let (script, others) = split_script($statements);
@@ -96,8 +100,9 @@ macro_rules! implement {
             }
         }
 
-        /// Each connection is a new login with the pool's options and hooks: an idle one may have the role or the schema of its last user.
-        /// It belongs to no pool, so dropping it closes it and rolls back, and it does not count towards `max_connections`.
+        /// Each connection is a new login with the pool's options and hooks: an idle one may have the role or
+        /// the schema of its last user. It belongs to no pool, so dropping it closes it and rolls back, and
+        /// it does not count towards `max_connections`.
         impl Database for $sqlx::PgPool {
             type Connection = $sqlx::PgConnection;
 
@@ -113,7 +118,8 @@ macro_rules! implement {
                 Ok(connection)
             }
 
-            /// Logs in with a startup option, which the server turns into a setting, whereas a pooler refuses or ignores it.
+            /// Logs in with a startup option, which the server turns into a setting, whereas a pooler refuses
+            /// or ignores it.
             async fn owns_sessions(&self) -> Result<bool, BoxError> {
                 let options = (*self.connect_options())
                     .clone()
@@ -174,8 +180,8 @@ macro_rules! implement {
 
             async fn commit(&mut self) -> Result<(), BoxError> {
                 ensure_open!($sqlx, *self);
-                // After a failed statement the server refuses the `select`, so the call fails. A commit alone would roll back, and
-                // report success.
+                // After a failed statement the server refuses the `select`, so the call fails. A commit alone
+                // would roll back, and report success.
                 end_with_echo!($sqlx, self, "select 'committed'; commit", "committed")
             }
 

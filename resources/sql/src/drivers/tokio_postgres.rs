@@ -7,8 +7,8 @@ use tokio_postgres::{Client, Error, Statement, Transaction};
 
 use crate::sql::{BoxError, Dialect, Sql, Value};
 
-/// Caches the prepared statements of a `tokio_postgres::Client`, which has no cache. Otherwise the server would plan a
-/// statement for each execution.
+/// Caches the prepared statements of a `tokio_postgres::Client`, which has no cache. Otherwise the server
+/// would plan a statement for each execution.
 ///
 /// Use one cache for each client.
 /// `Outbox::send` takes `&mut statements.of(transaction.client())`.

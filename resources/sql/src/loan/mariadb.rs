@@ -1,7 +1,8 @@
 //! Loans on MariaDB and MySQL.
 //!
-//! Settings, user variables, temporary tables and named locks survive a transaction here, and no statement undoes all of them. So after each
-//! loan the driver [resets the session](Connection::reset_session). A connection whose driver cannot do that is closed.
+//! Settings, user variables, temporary tables and named locks survive a transaction here, and no statement
+//! undoes all of them. So after each loan the driver [resets the session](Connection::reset_session). A
+//! connection whose driver cannot do that is closed.
 
 use std::collections::HashSet;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -23,8 +24,8 @@ pub const READ_ONLY_SESSION: &str = "set session transaction read only";
 /// Begins a transaction that may write, in a read-only session.
 pub const BEGIN: &str = "start transaction read write";
 
-/// Reads the statements that select the session's present role and database. MySQL reports its roles quoted, MariaDB does not. A
-/// server that runs with `skip-grant-tables` has no roles, and refuses to set one.
+/// Reads the statements that select the session's present role and database. MySQL reports its roles quoted,
+/// MariaDB does not. A server that runs with `skip-grant-tables` has no roles, and refuses to set one.
 pub const READ_IDENTITY: &str = "select if(current_user() in ('@', 'skip-grants user@skip-grants host'), 'do 0', concat('set role ', \
      /*M! if(current_role() is null, 'none', concat('`', replace(current_role(), '`', '``'), '`')) */ \
      /*!80000 current_role() */)), \
@@ -92,8 +93,9 @@ pub(super) async fn begin(
     sql.execute_all(&[own, first].concat()).await
 }
 
-/// Sets the timeouts, and rules out dirty reads, which would see the library's rows before their commit. MySQL has no timeout for idle
-/// transactions, so it closes any idle connection, and it limits only the time of queries.
+/// Sets the timeouts, and rules out dirty reads, which would see the library's rows before their commit.
+/// MySQL has no timeout for idle transactions, so it closes any idle connection, and it limits only the time
+/// of queries.
 fn settings(timeout: Duration) -> String {
     let (seconds, milliseconds) = (timeout.as_secs_f64().ceil().max(1.0), timeout.as_millis().max(1));
     format!(
@@ -104,7 +106,8 @@ fn settings(timeout: Duration) -> String {
     )
 }
 
-/// Drivers take static statements. A process has only a few different ones of these, so each is kept for good.
+/// Drivers take static statements. A process has only a few different ones of these, so each is kept for
+/// good.
 fn intern(statement: String) -> &'static str {
     static STATEMENTS: LazyLock<Mutex<HashSet<&'static str>>> = LazyLock::new(Mutex::default);
     let mut statements = STATEMENTS.lock().unwrap_or_else(PoisonError::into_inner);

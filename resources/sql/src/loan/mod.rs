@@ -1,14 +1,18 @@
-//! Lends an SQL transaction to a service's code: an HTTP handler, the handler of a message, or the step of a saga.
+//! Lends an SQL transaction to a service's code: an HTTP handler, the handler of a message, or the step of a
+//! saga.
 //!
-//! The library begins the transaction, writes its own row into it (a key, a mark), lets the service run any SQL, and commits. That code was
-//! rarely written for this purpose. It calls a helper with its own `BEGIN` and `COMMIT`, ignores an error, or switches to a tenant's role and
-//! schema. None of this may commit half of the work, or reach the next borrower of the connection. Three measures see to that:
+//! The library begins the transaction, writes its own row into it (a key, a mark), lets the service run any
+//! SQL, and commits. That code was rarely written for this purpose. It calls a helper with its own `BEGIN`
+//! and `COMMIT`, ignores an error, or switches to a tenant's role and schema. None of this may commit half of
+//! the work, or reach the next borrower of the connection. Three measures see to that:
 //!
-//! - **A guard** lives as long as the transaction. [`Loan::take_back`] removes it, and so notices a transaction that has ended or failed. On
-//!   PostgreSQL the guard also makes the server refuse a `COMMIT`. MariaDB and MySQL cannot refuse one outside of XA, so there the caller
-//!   has to look whether its own row is committed, and set the work aside.
-//! - **The session is read-only**, and only the lent transaction may write. Statements after a stray `ROLLBACK` fail, instead of committing
-//!   one by one. Behind a pooler the session is not ours to change, so there they are only detected.
+//! - **A guard** lives as long as the transaction. [`Loan::take_back`] removes it, and so notices a
+//!   transaction that has ended or failed. On PostgreSQL the guard also makes the server refuse a `COMMIT`.
+//!   MariaDB and MySQL cannot refuse one outside of XA, so there the caller has to look whether its own row
+//!   is committed, and set the work aside.
+//! - **The session is read-only**, and only the lent transaction may write. Statements after a stray
+//!   `ROLLBACK` fail, instead of committing one by one. Behind a pooler the session is not ours to change, so
+//!   there they are only detected.
 //! - **A reset** restores the session that the login has made, before the connection serves anyone else.
 //!
 //! The modules [`postgres`] and [`mariadb`] have each server's statements, which participants use as well.
@@ -46,7 +50,8 @@ pub struct Lender<D: Database>(Pool<LenderDialer<D>>);
 /// An open SQL transaction. Dropping it closes the connection, and the server rolls back.
 pub struct Loan<C> {
     lease: Lease<LentSession<C>>,
-    /// Whether the service's code has had the connection. Atomic, because a driver may run statements through a shared reference.
+    /// Whether the service's code has had the connection. Atomic, because a driver may run statements through
+    /// a shared reference.
     is_lent: AtomicBool,
     is_guarded: bool,
 }
@@ -127,8 +132,9 @@ impl<D: Database> Dialer for LenderDialer<D> {
 }
 
 impl<D: Database> Lender<D> {
-    /// A pool of at most `size` connections. The server ends a loan that is idle for `timeout`, which releases the locks of a dead or paused
-    /// process. `timeout` also limits each statement, unless the service has a limit of its own.
+    /// A pool of at most `size` connections. The server ends a loan that is idle for `timeout`, which
+    /// releases the locks of a dead or paused process. `timeout` also limits each statement, unless the
+    /// service has a limit of its own.
     pub fn new(database: D, size: usize, timeout: Duration) -> Self {
         Self::for_tables(database, size, timeout, &[])
     }
@@ -167,12 +173,13 @@ impl<D: Database> Lender<D> {
         }
     }
 
-    /// Waits for a connection until the deadline. The caller [starts](Loan::start) the transaction, and takes another connection if that
-    /// fails on one that [was idle](Loan::was_idle).
+    /// Waits for a connection until the deadline. The caller [starts](Loan::start) the transaction, and takes
+    /// another connection if that fails on one that [was idle](Loan::was_idle).
     ///
     /// # Errors
     ///
-    /// [`LoanError::NoConnection`], or the server is unreachable, unsuitable, or lacks its synchronous standby.
+    /// [`LoanError::NoConnection`], or the server is unreachable, unsuitable, or lacks its synchronous
+    /// standby.
     pub async fn lease(&self, deadline: Instant) -> Result<Loan<D::Connection>, BoxError> {
         let permit = self.0.permit(deadline).await.ok_or(LoanError::NoConnection)?;
         Ok(Loan {
@@ -188,8 +195,8 @@ impl<D: Database> Lender<D> {
 }
 
 impl<C: Connection> Loan<C> {
-    /// Begins the transaction, and runs the library's first statements in it, which must change no rows. Returns their row counts on
-    /// PostgreSQL.
+    /// Begins the transaction, and runs the library's first statements in it, which must change no rows.
+    /// Returns their row counts on PostgreSQL.
     ///
     /// # Errors
     ///
@@ -247,8 +254,8 @@ impl<C: Connection> Loan<C> {
         self.is_lent.load(Ordering::Relaxed)
     }
 
-    /// Ends the service's part: checks that the transaction is intact, and gives the library's statements their role and schema back. A commit
-    /// does this, unless it is done.
+    /// Ends the service's part: checks that the transaction is intact, and gives the library's statements
+    /// their role and schema back. A commit does this, unless it is done.
     ///
     /// # Errors
     ///
@@ -300,14 +307,16 @@ impl<C: Connection> Loan<C> {
         Ok(())
     }
 
-    /// Rolls back, and keeps the connection if it still works. Waits for a statement that the service has abandoned.
+    /// Rolls back, and keeps the connection if it still works. Waits for a statement that the service has
+    /// abandoned.
     pub async fn roll_back(mut self) {
         if with_default_timeout(self.connection().rollback()).await.is_ok() {
             self.release(false);
         }
     }
 
-    /// Returns the connection to the pool. A reset that is still due runs in the background, because the caller need not wait for it.
+    /// Returns the connection to the pool. A reset that is still due runs in the background, because the
+    /// caller need not wait for it.
     fn release(self, has_committed: bool) {
         let is_lent = self.is_lent();
         let mut lease = self.lease;

@@ -1,7 +1,8 @@
 //! Loans on PostgreSQL.
 //!
-//! Settings are transactional here, so the reset is part of the lent transaction: it runs after the service's last statement, and commits
-//! with it. The library's own last statements then have their role and schema again, and behind a pooler nothing reaches other clients.
+//! Settings are transactional here, so the reset is part of the lent transaction: it runs after the service's
+//! last statement, and commits with it. The library's own last statements then have their role and schema
+//! again, and behind a pooler nothing reaches other clients.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use super::Isolation;
 use crate::database::{Connection, Step};
 use crate::sql::{BoxError, Value};
 
-/// Makes the server refuse a `COMMIT`, and roll back instead: before it commits, it runs the query of each holdable cursor, and this one reads
-/// a setting that does not exist. Takes the transaction's snapshot.
+/// Makes the server refuse a `COMMIT`, and roll back instead: before it commits, it runs the query of each
+/// holdable cursor, and this one reads a setting that does not exist. Takes the transaction's snapshot.
 pub const SET_GUARD: &str =
     "declare unanimo_guard cursor with hold for select current_setting('unanimo.commit_is_forbidden')";
 
@@ -20,8 +21,9 @@ pub const RELEASE_GUARD: &str = "close unanimo_guard";
 /// Fires deferred triggers. Precedes the reset, because they need the borrower's role and settings.
 pub const FIRE_TRIGGERS: &str = "set constraints all immediate";
 
-/// Undoes what a borrower can leave in a session, but for prepared statements. Also resets the library's own settings.
-/// `synchronous_commit` stays until the transaction ends, because the borrower may have raised it for this commit.
+/// Undoes what a borrower can leave in a session, but for prepared statements. Also resets the library's own
+/// settings. `synchronous_commit` stays until the transaction ends, because the borrower may have raised it
+/// for this commit.
 const RESET: [&str; 7] = [
     "reset session authorization",
     "reset role",
@@ -38,15 +40,15 @@ const READ_ONLY_SESSION: &str = "set default_transaction_read_only = on";
 /// Shows the server's own default to [`LIMITS`], until the transaction ends.
 const SHOW_READ_ONLY: &str = "set local default_transaction_read_only to default";
 
-/// The settings that the login has made in the session, such as those of a pool's hook, as a JSON object. The user and the role come last,
-/// because they may not be allowed to make the others.
+/// The settings that the login has made in the session, such as those of a pool's hook, as a JSON object. The
+/// user and the role come last, because they may not be allowed to make the others.
 const READ_SETTINGS: &str = "select json_object_agg(name, setting order by name = 'role', name = 'session_authorization')::text from (\
      select name, setting from pg_settings where source = 'session' \
      and name not in ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable') \
      union all select name, current_setting(name) from unnest(array['session_authorization', 'role']) name) settings";
 
-/// The settings of each loan, for the timeout `$1`. A crash must not undo a commit that was reported, so they override
-/// `synchronous_commit = off`.
+/// The settings of each loan, for the timeout `$1`. A crash must not undo a commit that was reported, so they
+/// override `synchronous_commit = off`.
 macro_rules! limits {
     () => {
         "set_config('idle_in_transaction_session_timeout', $1, true), \
@@ -56,8 +58,8 @@ macro_rules! limits {
     };
 }
 
-/// Applies the limits. Also fails in a database that an administrator has made read-only, as a demoted primary is: a transaction that has
-/// become read-only cannot be made writable again.
+/// Applies the limits. Also fails in a database that an administrator has made read-only, as a demoted
+/// primary is: a transaction that has become read-only cannot be made writable again.
 const LIMITS: &str = concat!(
     "select ",
     limits!(),
@@ -96,7 +98,8 @@ impl Baseline {
             settings: settings.ok_or("the server does not report the session's settings")?,
             timeout: timeout.as_millis().max(1).to_string(),
         };
-        // The server does not list custom settings, so they cannot be restored. The first borrower must not see them either.
+        // The server does not list custom settings, so they cannot be restored. The first borrower must not
+        // see them either.
         baseline.reset(sql).await?;
         Ok(baseline)
     }
@@ -119,7 +122,8 @@ impl Baseline {
             (SET_GUARD, &[]),
             (LIMITS, &timeout),
         ];
-        // Repeated for each loan, because a failed `begin` of an earlier borrower may have disabled the nesting.
+        // Repeated for each loan, because a failed `begin` of an earlier borrower may have disabled the
+        // nesting.
         sql.nest_transactions().await?;
         let rows = sql.begin_with(&[&own, first].concat()).await?;
         Ok(rows.into_iter().skip(own.len()).collect())
@@ -132,8 +136,8 @@ impl Baseline {
         }
     }
 
-    /// Resets the session outside of a loan. A rollback does not suffice: locks of the session survive it, and so do settings that a borrower
-    /// has made after a rollback of its own.
+    /// Resets the session outside of a loan. A rollback does not suffice: locks of the session survive it,
+    /// and so do settings that a borrower has made after a rollback of its own.
     pub(super) async fn reset(&self, sql: &mut impl Connection) -> Result<(), BoxError> {
         sql.begin().await?;
         self.restore(sql, &[]).await?;

@@ -1,19 +1,20 @@
 //! Tells a refusal of a transaction's data from a failure of the server.
 //!
-//! PostgreSQL checks deferred constraints and runs deferred triggers when a loan is taken back. If one of them refuses the data, a retry
-//! with the same data meets the same refusal. MariaDB and MySQL defer nothing.
+//! PostgreSQL checks deferred constraints and runs deferred triggers when a loan is taken back. If one of
+//! them refuses the data, a retry with the same data meets the same refusal. MariaDB and MySQL defer nothing.
 
 use std::error::Error;
 
 use unanimo_core::{causes, error_chain};
 
-/// Beginnings of the `SQLSTATE`s that blame the connection, the session, the schema, a concurrent transaction or the server. The others are
-/// about the data, or a trigger has chosen them.
+/// Beginnings of the `SQLSTATE`s that blame the connection, the session, the schema, a concurrent transaction
+/// or the server. The others are about the data, or a trigger has chosen them.
 const NOT_ABOUT_DATA: [&str; 16] = [
     "0", "24", "25", "26", "28", "2B", "2D", "2F", "3", "40", "42", "5", "72", "F0", "HV", "XX",
 ];
 
-/// Whether this error of [`Loan::take_back`](super::Loan::take_back) means that a deferred constraint or trigger has refused the data.
+/// Whether this error of [`Loan::take_back`](super::Loan::take_back) means that a deferred constraint or
+/// trigger has refused the data.
 pub fn is_refused_data(error: &(dyn Error + 'static)) -> bool {
     match causes(error).find_map(postgres_state) {
         Some(state) => !NOT_ABOUT_DATA.iter().any(|class| state.starts_with(class)),

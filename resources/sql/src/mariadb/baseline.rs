@@ -1,8 +1,9 @@
 //! The state from which every method of a participant starts.
 //!
-//! A service's code can change its session in many ways: variables, temporary tables, named locks, the current database, the role, and
-//! prepared statements, which keep the database in which they were prepared. The driver cannot ask the server to report such changes. So a
-//! connection that was lent gets `COM_RESET_CONNECTION`, which clears all of that but for the database and the role, and then the
+//! A service's code can change its session in many ways: variables, temporary tables, named locks, the
+//! current database, the role, and prepared statements, which keep the database in which they were prepared.
+//! The driver cannot ask the server to report such changes. So a connection that was lent gets
+//! `COM_RESET_CONNECTION`, which clears all of that but for the database and the role, and then the
 //! statements of its [`Baseline`].
 
 use std::collections::HashMap;
@@ -20,15 +21,16 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// Records the state of a new session, in which `settings` have run. Resets the session to learn what a reset loses, so the session
-    /// must hold no lock yet.
+    /// Records the state of a new session, in which `settings` have run. Resets the session to learn what a
+    /// reset loses, so the session must hold no lock yet.
     pub async fn record(connection: &mut Conn, settings: &str) -> Result<Self, Error> {
         let (role, database): (String, String) =
             connection.query_first(READ_IDENTITY).await?.unwrap_or_default();
         let scope = format!("{DEFAULTS}; {role}; {database}");
         let mut session = format!("{scope}; {settings}");
 
-        // The server sets some variables only at the login: those of `init_connect`, and the limits of the account.
+        // The server sets some variables only at the login: those of `init_connect`, and the limits of the
+        // account.
         let at_login = variables(connection, "session").await?;
         connection.reset().await?;
         connection.query_drop(&session).await?;
@@ -53,8 +55,8 @@ impl Baseline {
         Ok(Self { scope, session })
     }
 
-    /// Restores what the library's own statements depend on: the database, the role and the character set. They may run within a
-    /// transaction.
+    /// Restores what the library's own statements depend on: the database, the role and the character set.
+    /// They may run within a transaction.
     pub fn scope(&self) -> &str {
         &self.scope
     }

@@ -1,7 +1,7 @@
 //! Detects a connection whose replies lag by one statement, or that has unread results.
 //!
-//! If the future of a statement is dropped before its reply, the driver gives each later statement the reply to its predecessor. A commit
-//! would then seem to succeed before the server has answered it.
+//! If the future of a statement is dropped before its reply, the driver gives each later statement the reply
+//! to its predecessor. A commit would then seem to succeed before the server has answered it.
 
 use std::io;
 use std::ops::Deref;
@@ -19,8 +19,8 @@ pub struct CheckedConnection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Replies {
     InSync,
-    /// The service has borrowed the connection, and may have cancelled a statement. The driver's cancellation flag cannot rule that out,
-    /// because the next statement clears the flag.
+    /// The service has borrowed the connection, and may have cancelled a statement. The driver's cancellation
+    /// flag cannot rule that out, because the next statement clears the flag.
     Unconfirmed,
     Lagging,
 }
@@ -56,16 +56,16 @@ impl CheckedConnection {
         }
     }
 
-    /// Runs statements of this library, and returns all their rows. Fails if the reply belongs to a service's statement; the server may
-    /// still run these statements then.
+    /// Runs statements of this library, and returns all their rows. Fails if the reply belongs to a service's
+    /// statement; the server may still run these statements then.
     pub async fn run(&mut self, statements: &str) -> Result<Vec<Row>, Error> {
         let was_open = self.status_has_transaction();
         let reply = all_rows(self.usable()?, statements).await;
         self.confirm(was_open, reply).await
     }
 
-    /// Resets the session, and runs `restore`, whose only query returns whether it has succeeded. If anything fails, or this future is
-    /// dropped, the connection is unusable.
+    /// Resets the session, and runs `restore`, whose only query returns whether it has succeeded. If anything
+    /// fails, or this future is dropped, the connection is unusable.
     pub async fn reset(&mut self, restore: &str) -> Result<(), Error> {
         self.usable()?;
         self.replies = Replies::Lagging;
@@ -77,8 +77,9 @@ impl CheckedConnection {
         self.usable().map(drop)
     }
 
-    /// Returns the reply if it belongs to the library's statement. A reply that ends the open transaction needs no echo query, because a
-    /// service must not end that transaction. So most commits and rollbacks take no further round trip, but `XA END` and `XA PREPARE` do.
+    /// Returns the reply if it belongs to the library's statement. A reply that ends the open transaction
+    /// needs no echo query, because a service must not end that transaction. So most commits and rollbacks
+    /// take no further round trip, but `XA END` and `XA PREPARE` do.
     async fn confirm<T>(&mut self, was_open: Option<bool>, reply: Result<T, Error>) -> Result<T, Error> {
         if self.connection.is_disconnected() {
             return reply;
@@ -90,7 +91,8 @@ impl CheckedConnection {
         reply
     }
 
-    /// Fails if the replies lag. Takes a round trip if the service has borrowed the connection since the last check.
+    /// Fails if the replies lag. Takes a round trip if the service has borrowed the connection since the last
+    /// check.
     pub async fn check_replies(&mut self) -> Result<(), Error> {
         if self.replies == Replies::Unconfirmed && self.is_usable() {
             self.replies = match self.returns_echo().await {
@@ -101,10 +103,12 @@ impl CheckedConnection {
         self.usable().map(drop)
     }
 
-    /// Discards the results that the service has left unread, and returns their error, if any. The driver would otherwise return that error
-    /// for the next statement, without sending it. Takes a round trip only if results may be unread.
+    /// Discards the results that the service has left unread, and returns their error, if any. The driver
+    /// would otherwise return that error for the next statement, without sending it. Takes a round trip only
+    /// if results may be unread.
     pub async fn drain(&mut self) -> Result<(), Error> {
-        // An error that the driver has read ahead cannot be distinguished from one that the service has already received.
+        // An error that the driver has read ahead cannot be distinguished from one that the service has
+        // already received.
         let is_drained = self.connection.last_ok_packet().is_some() && !self.has_unread_results();
         // The next statement reports an unusable connection.
         if is_drained || !self.is_usable() {
@@ -113,7 +117,8 @@ impl CheckedConnection {
         self.connection.ping().await
     }
 
-    /// Whether the server may still be running a statement: the connection is unusable, or results are outstanding.
+    /// Whether the server may still be running a statement: the connection is unusable, or results are
+    /// outstanding.
     pub fn may_be_running(&mut self) -> bool {
         !self.is_usable() || self.has_unread_results()
     }
@@ -137,7 +142,8 @@ impl CheckedConnection {
     /// The echo query: selects a random number, and checks that the reply contains that number.
     async fn returns_echo(&mut self) -> bool {
         let number: u64 = rand::random();
-        // The cast and the limit override a `character_set_results` and a `sql_select_limit` that the service may have set.
+        // The cast and the limit override a `character_set_results` and a `sql_select_limit` that the service
+        // may have set.
         let reply = self
             .connection
             .query_first::<Row, _>(format!("select cast({number} as binary) limit 1"))

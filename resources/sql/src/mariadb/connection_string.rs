@@ -43,8 +43,9 @@ pub enum ConnectError {
     /// The start check has failed, or has found an unsuitable version, setting or privilege.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// XA was requested for a participant without a data folder. Such a participant shares its journal with other processes through the
-    /// database, but they could not read a record in a prepared XA branch, whose changes are invisible until the decision.
+    /// XA was requested for a participant without a data folder. Such a participant shares its journal with
+    /// other processes through the database, but they could not read a record in a prepared XA branch, whose
+    /// changes are invisible until the decision.
     #[error(
         "XA needs a participant with a data folder: configure one (ParticipantOptions::new), or use MariaDb::reservation"
     )]

@@ -10,20 +10,22 @@ use super::target::{ConnectionError, DEFAULTS, Target};
 use crate::database_pool::with_default_timeout;
 use crate::sql::BoxError;
 
-/// Enables autocommit, whatever the server's default is. Also sets an idle timeout, so that the server ends the transaction of a client
-/// whose machine or network has failed. Otherwise the transaction would keep its locks for hours, until TCP times out.
+/// Enables autocommit, whatever the server's default is. Also sets an idle timeout, so that the server ends
+/// the transaction of a client whose machine or network has failed. Otherwise the transaction would keep its
+/// locks for hours, until TCP times out.
 const SETTINGS: &str = "set autocommit = 1 \
      /*M! , idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout) */ \
      /*!80000 , wait_timeout = cast(least(@@wait_timeout, 300) as unsigned) */";
 
-/// Opens connections for a service's own SQL, such as its migrations. It connects like a participant: with TLS to remote servers, and with
-/// the current password and certificates. The driver's `Conn::from_url` uses plain text by default, and refuses `mariadb:` and `ssl_ca`.
+/// Opens connections for a service's own SQL, such as its migrations. It connects like a participant: with
+/// TLS to remote servers, and with the current password and certificates. The driver's `Conn::from_url` uses
+/// plain text by default, and refuses `mariadb:` and `ssl_ca`.
 pub struct Connector {
     target: Target,
 }
 
-/// Identifies a session by a named lock that it holds. A connection id does not suffice, because after a server restart or a failover it
-/// may belong to another session.
+/// Identifies a session by a named lock that it holds. A connection id does not suffice, because after a
+/// server restart or a failover it may belong to another session.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct SessionKey(u128);
@@ -38,8 +40,8 @@ impl SessionKey {
         format!("{SETTINGS}; do get_lock({}, 0)", self.lock())
     }
 
-    /// Resets the session with this key, and sets it up again. False if the session is not the same as after a login: the server runs
-    /// `init_connect` only then.
+    /// Resets the session with this key, and sets it up again. False if the session is not the same as after
+    /// a login: the server runs `init_connect` only then.
     pub(crate) async fn reset(self, connection: &mut Conn) -> Result<bool, mysql_async::Error> {
         if connection.query_first("select @@init_connect <> ''").await? == Some(true)
             || !connection.reset().await?
@@ -68,8 +70,9 @@ impl Connector {
         Ok(Self { target })
     }
 
-    /// A new connection with autocommit. Unless the server has its own `idle_transaction_timeout`, it closes the connection if a
-    /// transaction is idle for five minutes. MySQL lacks that setting, and closes any connection that is idle for so long.
+    /// A new connection with autocommit. Unless the server has its own `idle_transaction_timeout`, it closes
+    /// the connection if a transaction is idle for five minutes. MySQL lacks that setting, and closes any
+    /// connection that is idle for so long.
     ///
     /// # Errors
     ///

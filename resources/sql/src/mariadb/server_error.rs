@@ -5,7 +5,8 @@ use crate::wrong_setting::{WrongSetting, join_settings};
 use thiserror::Error;
 use unanimo_core::error_chain;
 
-/// The server's version, settings or privileges are unsuitable for a participant, or the check itself has failed.
+/// The server's version, settings or privileges are unsuitable for a participant, or the check itself has
+/// failed.
 #[derive(Debug, Error)]
 pub enum ServerError {
     /// Some settings have to change.
@@ -33,7 +34,8 @@ pub enum ServerError {
         user: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The SQL that creates the table and grants the privileges, and does the same for the participant's other unusable tables.
+        /// The SQL that creates the table and grants the privileges, and does the same for the participant's
+        /// other unusable tables.
         sql: String,
     },
     /// A table is too new, partitioned, or lacks its key.

@@ -11,13 +11,15 @@ use super::checked::CheckedConnection;
 /// The SQL transaction in which an operation runs, as a connection of [`mysql_async`]. Its
 /// [`Queryable`](mysql_async::prelude::Queryable) has the methods for queries.
 ///
-/// The operation must neither end the transaction nor keep this value after its return: in both cases the vote is No. Statements such as
-/// `CREATE TABLE` and `TRUNCATE` also end the transaction. An error in a result that the operation leaves unread fails the operation.
+/// The operation must neither end the transaction nor keep this value after its return: in both cases the
+/// vote is No. Statements such as `CREATE TABLE` and `TRUNCATE` also end the transaction. An error in a
+/// result that the operation leaves unread fails the operation.
 ///
-/// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has to return: the driver would
-/// give that reply to the next statement. The library then closes the connection, and the vote is No. There are two exceptions, if further
-/// statements use the same borrow of the [`Conn`]. The library notices the lag only after its own commit, so the operation's work may take
-/// effect. And it does not notice the lag at all if the last of these statements ends the transaction.
+/// If the future of a statement is dropped before its reply, as by `timeout` or `select!`, the operation has
+/// to return: the driver would give that reply to the next statement. The library then closes the connection,
+/// and the vote is No. There are two exceptions, if further statements use the same borrow of the [`Conn`].
+/// The library notices the lag only after its own commit, so the operation's work may take effect. And it
+/// does not notice the lag at all if the last of these statements ends the transaction.
 pub struct Sql {
     #[doc(hidden)]
     pub connection: OwnedMutexGuard<CheckedConnection>,
@@ -26,8 +28,9 @@ pub struct Sql {
 }
 
 impl Sql {
-    /// The id of the Unanimo transaction, for a service that stores it with its data. While a hold is being created or released there is no
-    /// transaction, so this returns a placeholder id derived from the hold's id.
+    /// The id of the Unanimo transaction, for a service that stores it with its data. While a hold is being
+    /// created or released there is no transaction, so this returns a placeholder id derived from the hold's
+    /// id.
     pub fn transaction(&self) -> TransactionId {
         self.transaction
     }

@@ -24,8 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before the first TCP keepalive probe, which detects a dead server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
-/// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all its rows, and text is UTF-8,
-/// as the driver assumes. `set names` would also replace a UTF-8 collation that the server has chosen.
+/// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all
+/// its rows, and text is UTF-8, as the driver assumes. `set names` would also replace a UTF-8 collation that
+/// the server has chosen.
 pub const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
      character_set_client = utf8mb4, character_set_results = utf8mb4, \
      collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
@@ -82,7 +83,8 @@ impl ConnectionError {
 /// The connection settings of the server.
 pub struct Target {
     opts: Opts,
-    /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no restart.
+    /// The file with the trusted issuers. Read for each connection, so that certificate rotation needs no
+    /// restart.
     issuers: Option<PathBuf>,
     /// The TLS settings, if they use the system trust store. `opts` then has none.
     system_trust: Option<TrustCache<SslOpts>>,
@@ -149,7 +151,8 @@ impl Target {
                 self.timeout,
             )
         };
-        // A server's refusal ends the attempts, because the next address may be another server, which lacks this one's locks.
+        // A server's refusal ends the attempts, because the next address may be another server, which lacks
+        // this one's locks.
         let is_refusal = |error: &_| matches!(error, ConnectionError::Server(mysql_async::Error::Server(_)));
         addresses.connect(log_in_at, is_refusal).await
     }
@@ -183,8 +186,8 @@ impl Target {
         Ok(connection)
     }
 
-    /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill it. Also returns the
-    /// session's baseline, and the query that takes the lock again after a reset.
+    /// Opens a connection that may change data. It holds a named lock, so that the next run can find and kill
+    /// it. Also returns the session's baseline, and the query that takes the lock again after a reset.
     pub async fn connect_named(
         &self,
         lock_prefix: &str,
@@ -238,8 +241,8 @@ fn explain_tls_error(error: mysql_async::Error) -> mysql_async::Error {
     mysql_async::Error::Other(explained.into())
 }
 
-/// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled in, and offers no way to check
-/// for that in advance. The panic's text names the plugin.
+/// Opens a connection. The driver panics if the account needs an authentication plugin that is not compiled
+/// in, and offers no way to check for that in advance. The panic's text names the plugin.
 async fn open(opts: OptsBuilder) -> Result<Conn, mysql_async::Error> {
     let opened = AssertUnwindSafe(Conn::new(opts)).catch_unwind().await;
     opened.unwrap_or_else(|panic| {

@@ -33,7 +33,8 @@ pub enum TlsError {
         /// Why none could be loaded from the system.
         reason: String,
     },
-    /// The settings trust the system's CAs without a host name check, although an attacker can get a certificate from them.
+    /// The settings trust the system's CAs without a host name check, although an attacker can get a
+    /// certificate from them.
     #[error(
         "verify_identity=false would accept any public certificate: remove it from the connection string, or name a CA file in \
          ssl_ca or MariaDbOptions::issuers"
@@ -44,8 +45,8 @@ pub enum TlsError {
     ClientCertificate(#[from] ClientCertificateError),
 }
 
-/// TLS settings for these options; none without TLS. `issuers` is the CA file to trust. Only the `files` of the URL enable TLS to a local
-/// server.
+/// TLS settings for these options; none without TLS. `issuers` is the CA file to trust. Only the `files` of
+/// the URL enable TLS to a local server.
 pub fn tls(
     opts: &Opts,
     url: &str,
@@ -66,8 +67,8 @@ pub fn tls(
         // `Target::connect` adds the certificate.
         certificate.read(&ring())?;
     }
-    // The driver uses the process's default cryptographic provider, and panics if several are compiled in and none is the default. This
-    // call fails harmlessly if a default is already set.
+    // The driver uses the process's default cryptographic provider, and panics if several are compiled in and
+    // none is the default. This call fails harmlessly if a default is already set.
     let _ = ring().install_default();
     // The driver ignores both parameters unless the URL also has `require_ssl=true`.
     let chosen = chosen.unwrap_or_else(|| {
@@ -75,8 +76,9 @@ pub fn tls(
             .with_danger_accept_invalid_certs(has("verify_ca=false"))
             .with_danger_skip_domain_validation(has("verify_identity=false"))
     });
-    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls's message lacks that text. The message
-    // quotes the expected name, so expecting the host name `NotValidForName` makes the driver skip the name check, and no other check.
+    // The driver recognises a wrong name by the text `NotValidForName` in the error, but rustls's message
+    // lacks that text. The message quotes the expected name, so expecting the host name `NotValidForName`
+    // makes the driver skip the name check, and no other check.
     let is_any_name = chosen.skip_domain_validation() && !chosen.accept_invalid_certs();
     let chosen = chosen.with_danger_tls_hostname_override(is_any_name.then_some("NotValidForName"));
     let chosen = match issuers {
@@ -131,7 +133,8 @@ fn check(file: &Path) -> Result<(), TlsError> {
 /// Replaces the trusted issuers by those of the system trust store.
 pub(super) fn with_system_roots(tls: SslOpts) -> Result<SslOpts, TlsError> {
     let found = rustls_native_certs::load_native_certs();
-    // System stores often have a few certificates that rustls cannot parse. The driver would refuse the whole list because of them.
+    // System stores often have a few certificates that rustls cannot parse. The driver would refuse the whole
+    // list because of them.
     let is_parsable = |one: &CertificateDer<'static>| RootCertStore::empty().add(one.clone()).is_ok();
     let certificates: Vec<_> = found.certs.into_iter().filter(is_parsable).collect();
     if certificates.is_empty() {

@@ -16,7 +16,8 @@ pub struct TlsFiles {
     pub client_certificate: Option<ClientCertificate>,
 }
 
-/// Removes `ssl_ca`, `ssl_cert` and `ssl_key` from a URL. Also accepts the spellings of other clients, such as `ssl-ca` and `sslcert`.
+/// Removes `ssl_ca`, `ssl_cert` and `ssl_key` from a URL. Also accepts the spellings of other clients, such
+/// as `ssl-ca` and `sslcert`.
 pub fn split_url(url: &str) -> Result<(String, TlsFiles), ClientCertificateError> {
     let Some((base, query)) = split_query(url) else {
         return Ok((url.to_owned(), TlsFiles::default()));

@@ -1,8 +1,9 @@
-//! Translates the settings that other clients of MySQL take in a URL: `mysql` and MySQL Shell, sqlx, Connector/J, Go's driver and Prisma.
+//! Translates the settings that other clients of MySQL take in a URL: `mysql` and MySQL Shell, sqlx,
+//! Connector/J, Go's driver and Prisma.
 //!
-//! The driver knows none of them, and refuses a URL with an unknown setting. Most become one of the driver's settings. Those that only
-//! configure another client's conversions or reconnects are dropped. A setting that asks for something else than the library does is
-//! refused, with the library's form of it.
+//! The driver knows none of them, and refuses a URL with an unknown setting. Most become one of the driver's
+//! settings. Those that only configure another client's conversions or reconnects are dropped. A setting that
+//! asks for something else than the library does is refused, with the library's form of it.
 
 use std::time::Duration;
 
@@ -29,15 +30,16 @@ const VERIFIED: &[&str] = &["require_ssl=true"];
 pub(super) const KNOWN_SETTINGS: &str = "is unknown: remove it. The settings are ssl-mode, ssl-ca, ssl-cert, ssl-key, socket, \
      connect_timeout, charset, collation, timezone, and those of mysql_async";
 
-/// Splits a URL at its settings. None if it has none. An @ in the first name shows that the question mark belongs to a password, which
-/// the caller reports.
+/// Splits a URL at its settings. None if it has none. An @ in the first name shows that the question mark
+/// belongs to a password, which the caller reports.
 pub(super) fn split_query(url: &str) -> Option<(&str, &str)> {
     let is_query =
         |(_, query): &(&str, &str)| !query.split('=').next().is_some_and(|name| name.contains('@'));
     url.split_once('?').filter(is_query)
 }
 
-/// Translates a URL. `has_issuers` is whether a CA file is configured: then the certificate is checked even with `ssl-mode=REQUIRED`.
+/// Translates a URL. `has_issuers` is whether a CA file is configured: then the certificate is checked even
+/// with `ssl-mode=REQUIRED`.
 pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, ConnectError> {
     let Some((base, query)) = split_query(url) else {
         let url = url.to_owned();
@@ -110,7 +112,8 @@ pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, Conne
             }
             ("unixsocket", _) => settings.push(format!("socket={encoded}")),
             ("statementcachecapacity", _) => settings.push(format!("stmt_cache_size={encoded}")),
-            // The driver always fetches the server's public key if it needs it, and the pools always reconnect.
+            // The driver always fetches the server's public key if it needs it, and the pools always
+            // reconnect.
             ("getserverpublickey" | "allowpublickeyretrieval" | "reconnect" | "autoreconnect", _) => {}
             ("useunicode" | "parsetime" | "loc" | "servertimezone", _) => {}
             _ => settings.push(setting.to_owned()),

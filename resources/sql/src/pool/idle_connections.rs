@@ -1,7 +1,8 @@
 //! The idle connections of a pool.
 //!
-//! After a failure of the server's machine, each idle connection would make one call time out. TCP keepalives are slow to detect the
-//! failure, and not every driver has them. So a connection that was idle for some time is probed before it is reused.
+//! After a failure of the server's machine, each idle connection would make one call time out. TCP keepalives
+//! are slow to detect the failure, and not every driver has them. So a connection that was idle for some time
+//! is probed before it is reused.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,7 +17,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for a connection in use after a failed login.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A stack of idle connections. Last in, first out, so that the same few connections are reused, and the others stay idle.
+/// A stack of idle connections. Last in, first out, so that the same few connections are reused, and the
+/// others stay idle.
 ///
 /// The pool and each connection in use must own one `Arc` of it.
 #[derive(Debug)]
@@ -55,8 +57,9 @@ impl<C> IdleConnections<C> {
 
     /// Takes the most recent connection that `is_closed` does not reject, with the time that it was idle.
     ///
-    /// `probe` returns its connection if the server answers on it. `within` caps the probe's timeout. If the probe fails or times out, the
-    /// probed connection is closed, and so are those that have been idle for longer.
+    /// `probe` returns its connection if the server answers on it. `within` caps the probe's timeout. If the
+    /// probe fails or times out, the probed connection is closed, and so are those that have been idle for
+    /// longer.
     pub(super) async fn take<F: Future<Output = Option<C>>>(
         &self,
         within: Duration,
@@ -68,7 +71,8 @@ impl<C> IdleConnections<C> {
         if idle_time < PROBE_AFTER {
             return Some((connection, idle_time));
         }
-        // Boxed, because the probe would otherwise enlarge the future of every statement, even when no probe runs.
+        // Boxed, because the probe would otherwise enlarge the future of every statement, even when no probe
+        // runs.
         let probed = Box::pin(timeout(PROBE_TIMEOUT.min(within), probe(connection))).await;
         let Ok(Some(connection)) = probed else {
             self.lock().connections.retain(|(_, other)| *other > since);
@@ -77,8 +81,8 @@ impl<C> IdleConnections<C> {
         Some((connection, idle_time))
     }
 
-    /// Waits briefly for a connection that is in use. A pool calls this after a failed login, because its open connections still work with
-    /// a stale password or CA file. Leaves half of `within` to the caller.
+    /// Waits briefly for a connection that is in use. A pool calls this after a failed login, because its
+    /// open connections still work with a stale password or CA file. Leaves half of `within` to the caller.
     pub(super) async fn take_released(
         self: &Arc<Self>,
         within: Duration,
@@ -132,8 +136,8 @@ impl<C> IdleConnections<C> {
     }
 }
 
-/// The size of a pool for a configured value: at least one connection, and few enough that sums cannot overflow. The maximum exceeds the
-/// servers' connection limits.
+/// The size of a pool for a configured value: at least one connection, and few enough that sums cannot
+/// overflow. The maximum exceeds the servers' connection limits.
 #[must_use]
 pub fn pool_size(configured: usize) -> usize {
     configured.clamp(1, 1 << 20)

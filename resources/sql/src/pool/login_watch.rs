@@ -1,4 +1,5 @@
-//! Remembers whether a pool can log in. Open connections keep working with a stale password, and would hide that it cannot.
+//! Remembers whether a pool can log in. Open connections keep working with a stale password, and would hide
+//! that it cannot.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use super::idle_connections::IdleConnections;
 #[derive(Debug, Default)]
 pub(super) struct LoginWatch {
     has_failed: AtomicBool,
-    /// Whether an error was logged since the last success. A cancelled login counts as failed, but logs no error.
+    /// Whether an error was logged since the last success. A cancelled login counts as failed, but logs no
+    /// error.
     has_logged: AtomicBool,
 }
 
@@ -29,7 +31,8 @@ impl Drop for LoginGuard<'_> {
 }
 
 impl LoginWatch {
-    /// Runs a login, and records its result. Logs the first of consecutive failures, because open connections may hide them from callers.
+    /// Runs a login, and records its result. Logs the first of consecutive failures, because open connections
+    /// may hide them from callers.
     ///
     /// # Errors
     ///

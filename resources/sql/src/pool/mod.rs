@@ -1,9 +1,11 @@
 //! A bounded connection pool, for every database and driver.
 //!
-//! Only [`Lease::release`] returns a connection to the pool. A lease that is dropped closes its connection, and the server rolls back.
-//! Otherwise the next user could get a connection with an open SQL transaction, or with the reply to a cancelled statement still pending.
+//! Only [`Lease::release`] returns a connection to the pool. A lease that is dropped closes its connection,
+//! and the server rolls back. Otherwise the next user could get a connection with an open SQL transaction, or
+//! with the reply to a cancelled statement still pending.
 //!
-//! The pool knows nothing of SQL. A [`Dialer`] opens and probes its connections, and may wrap them with the state of their sessions.
+//! The pool knows nothing of SQL. A [`Dialer`] opens and probes its connections, and may wrap them with the
+//! state of their sessions.
 
 mod idle_connections;
 mod login_watch;
@@ -33,8 +35,8 @@ pub trait Dialer: Send + Sync {
     /// Logs in, and sets up the session.
     fn connect(&self) -> impl Future<Output = Result<Self::Connection, Self::Error>> + Send;
 
-    /// Decides whether a new connection may replace one that was closed. The session of a closed connection may still wait at the server,
-    /// so replacing connections without a limit could use up the server's.
+    /// Decides whether a new connection may replace one that was closed. The session of a closed connection
+    /// may still wait at the server, so replacing connections without a limit could use up the server's.
     fn admit_replacement(
         &self,
         _connection: &mut Self::Connection,
@@ -95,8 +97,8 @@ impl<D: Dialer> Pool<D> {
         Self::sharing(dialer, size, Arc::default())
     }
 
-    /// Another pool for the same server. At the server's connection limit it closes the idle connections of its siblings
-    /// [with low priority](Self::with_low_priority).
+    /// Another pool for the same server. At the server's connection limit it closes the idle connections of
+    /// its siblings [with low priority](Self::with_low_priority).
     pub fn sibling<E: Dialer>(&self, dialer: E, size: usize) -> Pool<E> {
         Pool::sharing(dialer, size, Arc::clone(&self.spare))
     }
@@ -115,7 +117,8 @@ impl<D: Dialer> Pool<D> {
         }
     }
 
-    /// Lets the siblings close this pool's idle connections when the server's connection limit keeps them from logging in.
+    /// Lets the siblings close this pool's idle connections when the server's connection limit keeps them
+    /// from logging in.
     #[must_use]
     pub fn with_low_priority(mut self) -> Self {
         self.spare.add(&self.idle);
@@ -159,7 +162,8 @@ impl<D: Dialer> Pool<D> {
         acquired.ok()?.ok()
     }
 
-    /// Returns an idle connection or opens one. `probe_timeout` limits the check of an idle connection, and the caller the whole call.
+    /// Returns an idle connection or opens one. `probe_timeout` limits the check of an idle connection, and
+    /// the caller the whole call.
     ///
     /// # Errors
     ///
@@ -206,8 +210,8 @@ impl<D: Dialer> Pool<D> {
         })
     }
 
-    /// Closes the spare connections if the connection limit has left the caller without a connection. The caller logs in at its next retry,
-    /// because the server ends sessions asynchronously.
+    /// Closes the spare connections if the connection limit has left the caller without a connection. The
+    /// caller logs in at its next retry, because the server ends sessions asynchronously.
     fn make_room(&self, error: &D::Error) {
         if !self.is_spare && D::is_connection_limit(error) {
             self.spare.close();
@@ -234,8 +238,8 @@ impl<D: Dialer> Pool<D> {
         self.idle.clear();
     }
 
-    /// Whether the pool's size is the only reason that it cannot open another connection. After a failed login, closing a connection would
-    /// not help.
+    /// Whether the pool's size is the only reason that it cannot open another connection. After a failed
+    /// login, closing a connection would not help.
     pub fn is_exhausted(&self) -> bool {
         self.permits.available_permits() == 0 && !self.logins.has_failed()
     }

@@ -1,7 +1,8 @@
 //! The idle connections that a process closes when the server reaches its connection limit.
 //!
-//! After a peak, idle connections for operations may take all of the server's slots. A decision that needs a new connection would then wait
-//! until another client disconnects, and its promise would keep its locks or its reserved resources.
+//! After a peak, idle connections for operations may take all of the server's slots. A decision that needs a
+//! new connection would then wait until another client disconnects, and its promise would keep its locks or
+//! its reserved resources.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -18,24 +18,27 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::error_codes::log_loss;
 
-/// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of its SQL would fill the
-/// server's memory.
+/// Maximum prepared statements of a connection. Without a limit, a service that puts values into the text of
+/// its SQL would fill the server's memory.
 const MAX_STATEMENTS: usize = 256;
 
-/// How long a dropped connection may take to end its session gracefully. Without this limit the driver would keep the socket open until a
-/// pending statement returns, so abandoned sessions would keep their locks, and use up the server's connections.
+/// How long a dropped connection may take to end its session gracefully. Without this limit the driver would
+/// keep the socket open until a pending statement returns, so abandoned sessions would keep their locks, and
+/// use up the server's connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The server routine that warns of an interrupted wait for the synchronous standbys. The warning has no specific `SQLSTATE`, and its text
-/// depends on the server's language.
+/// The server routine that warns of an interrupted wait for the synchronous standbys. The warning has no
+/// specific `SQLSTATE`, and its text depends on the server's language.
 const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 /// A connection with its prepared statements. Dropping it closes its socket.
 pub struct Connection {
     pub client: Client,
-    /// Whether a pooler may run the next transaction in another session of the server, which lacks these statements.
+    /// Whether a pooler may run the next transaction in another session of the server, which lacks these
+    /// statements.
     pub is_pooled: bool,
-    /// The number of calls for which `tokio-postgres` may have prepared statements of its own to look up types.
+    /// The number of calls for which `tokio-postgres` may have prepared statements of its own to look up
+    /// types.
     type_lookups: AtomicUsize,
     statements: Mutex<HashMap<String, Statement>>,
     /// Signals the drop of this connection to its task.
@@ -76,8 +79,8 @@ impl Connection {
         })
     }
 
-    /// Runs statements without parameters, and returns their rows. The simple protocol prepares nothing, so it works through
-    /// PgBouncer.
+    /// Runs statements without parameters, and returns their rows. The simple protocol prepares nothing, so
+    /// it works through PgBouncer.
     pub async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, tokio_postgres::Error> {
         let messages = self.client.simple_query(sql).await?.into_iter();
         Ok(messages
@@ -88,8 +91,8 @@ impl Connection {
             .collect())
     }
 
-    /// Prepares a statement once for each connection. Through a pooler it is prepared for each use, and closed in the same session when
-    /// it is dropped.
+    /// Prepares a statement once for each connection. Through a pooler it is prepared for each use, and
+    /// closed in the same session when it is dropped.
     pub async fn prepare_cached(&self, sql: &str) -> Result<Statement, tokio_postgres::Error> {
         let known = self.statements().get(sql).cloned();
         if let Some(statement) = known {
@@ -113,7 +116,8 @@ impl Connection {
         Ok(statement)
     }
 
-    /// Removes a statement that has failed from the cache, because one of its tables or types may have changed.
+    /// Removes a statement that has failed from the cache, because one of its tables or types may have
+    /// changed.
     pub fn forget(&self, sql: &str) {
         self.statements().remove(sql);
         self.client.clear_type_cache();
@@ -129,8 +133,8 @@ impl Connection {
         self.type_lookups.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Whether the connection must be discarded: it is closed, or the client has prepared statements for type lookups that the pooler's
-    /// next session may lack.
+    /// Whether the connection must be discarded: it is closed, or the client has prepared statements for type
+    /// lookups that the pooler's next session may lack.
     pub fn must_be_discarded(&self) -> bool {
         self.client.is_closed() || self.is_pooled && self.type_lookups.load(Ordering::Relaxed) > 0
     }
@@ -140,9 +144,9 @@ impl Connection {
     }
 }
 
-/// Runs the IO of a connection. Closes the connection if a commit's wait for the synchronous standbys is cancelled: the server then warns
-/// and reports success, although a failover would lose the commit. The warning precedes the reply, so the caller gets an unknown outcome
-/// instead.
+/// Runs the IO of a connection. Closes the connection if a commit's wait for the synchronous standbys is
+/// cancelled: the server then warns and reports success, although a failover would lose the commit. The
+/// warning precedes the reply, so the caller gets an unknown outcome instead.
 async fn drive(
     mut connection: tokio_postgres::Connection<
         impl AsyncRead + AsyncWrite + Unpin,

@@ -1,5 +1,6 @@
-//! Turns a connection string into the configuration of a driver. It means what it means to libpq, with the same environment variables and
-//! files, but the default `sslmode` is `verify-full`, or `disable` if all hosts are local and there is no `sslcert`.
+//! Turns a connection string into the configuration of a driver. It means what it means to libpq, with the
+//! same environment variables and files, but the default `sslmode` is `verify-full`, or `disable` if all
+//! hosts are local and there is no `sslcert`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,8 @@ use unanimo_dial::{ClientCertificate, ClientCertificateError};
 
 use super::libpq_settings::{Environment, LibpqSettings, in_home};
 
-/// The folders in which libpq looks for the server's socket if no host is named: that of Linux distributions, and PostgreSQL's own.
+/// The folders in which libpq looks for the server's socket if no host is named: that of Linux distributions,
+/// and PostgreSQL's own.
 pub(super) const SOCKET_FOLDERS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// A connection string that cannot be used.
@@ -53,7 +55,8 @@ pub enum UrlError {
         /// What the connection string gives for `sslmode`.
         value: String,
     },
-    /// The string trusts the system's CAs without a host name check, although an attacker can get a certificate from them.
+    /// The string trusts the system's CAs without a host name check, although an attacker can get a
+    /// certificate from them.
     #[error(
         "sslmode={value} in the connection string or PGSSLMODE is too weak for the system's CA certificates: use sslmode=verify-full, or name \
          a CA file in sslrootcert"
@@ -115,7 +118,8 @@ impl ConnectionString {
             let file = in_home(environment, ".postgresql")?.join(name);
             file.to_str().filter(|_| file.exists()).map(str::to_owned)
         };
-        // Without `sslmode` libpq would not verify the server, so its default file may be meant for another one.
+        // Without `sslmode` libpq would not verify the server, so its default file may be meant for another
+        // one.
         let file = file.or_else(|| sslmode.as_ref().and_then(|_| default_file("root.crt")));
         let file = file.as_deref();
         let roots = match file {
@@ -199,7 +203,8 @@ fn to_config(mut settings: LibpqSettings) -> Result<Config, UrlError> {
     Ok(config)
 }
 
-/// One connection string for each host, in order, for drivers that have their own parser and support only one host.
+/// One connection string for each host, in order, for drivers that have their own parser and support only one
+/// host.
 pub fn urls(config: &Config, trust: Option<&Trust>) -> Vec<String> {
     let (mode, roots) = match trust.filter(|_| config.get_ssl_mode() != SslMode::Disable) {
         None => ("disable", None),

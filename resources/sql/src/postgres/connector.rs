@@ -29,15 +29,16 @@ pub enum ConnectError {
     Server(#[from] ServerError),
 }
 
-/// Connects like a participant: with the TLS settings of the connection string, the current password, and keepalive settings that make the
-/// server end the transactions of dead clients.
+/// Connects like a participant: with the TLS settings of the connection string, the current password, and
+/// keepalive settings that make the server end the transactions of dead clients.
 pub struct Connector {
     driver: TokioPostgres,
     target: Target,
 }
 
 impl Connector {
-    /// Parses the connection string, and opens a first connection. All connections have this `application_name`.
+    /// Parses the connection string, and opens a first connection. All connections have this
+    /// `application_name`.
     pub async fn new(
         url: &str,
         password_file: Option<PathBuf>,
@@ -54,7 +55,8 @@ impl Connector {
         Ok(Self { driver, target })
     }
 
-    /// Whether the server is behind a pooler, which may run each transaction of a connection in another session.
+    /// Whether the server is behind a pooler, which may run each transaction of a connection in another
+    /// session.
     pub fn is_pooled(&self) -> bool {
         self.target.is_pooled
     }

@@ -12,21 +12,25 @@ use super::tls::TlsError;
 
 pub use crate::sql::BoxError;
 
-/// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the driver's own connection, so
-/// that a service can use the driver of its choice.
+/// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the
+/// driver's own connection, so that a service can use the driver of its choice.
 pub trait Driver: Sized + Send + Sync + 'static {
-    /// A connection, which operations receive with an open SQL transaction. Dropping it closes the connection.
+    /// A connection, which operations receive with an open SQL transaction. Dropping it closes the
+    /// connection.
     type Connection: Send + 'static;
 
-    /// Whether [`run`](Self::run) fails if the server warns that a commit's wait for the synchronous standbys was cancelled. If not, and
-    /// the server has such standbys, the library confirms each commit with a second one on a connection of its own.
+    /// Whether [`run`](Self::run) fails if the server warns that a commit's wait for the synchronous standbys
+    /// was cancelled. If not, and the server has such standbys, the library confirms each commit with a
+    /// second one on a connection of its own.
     const DETECTS_CANCELLED_WAITS: bool = false;
 
-    /// Whether [`connect`](Self::connect) dials `hostaddr`, and uses `host` for TLS. If so, the library resolves host names, so that
-    /// neither a slow name server nor an unreachable first address prevents logins.
+    /// Whether [`connect`](Self::connect) dials `hostaddr`, and uses `host` for TLS. If so, the library
+    /// resolves host names, so that neither a slow name server nor an unreachable first address prevents
+    /// logins.
     const ACCEPTS_HOSTADDR: bool = false;
 
-    /// Creates a driver that verifies server certificates according to `trust`. Without `trust`, connections are not encrypted.
+    /// Creates a driver that verifies server certificates according to `trust`. Without `trust`, connections
+    /// are not encrypted.
     ///
     /// # Errors
     ///
@@ -37,61 +41,66 @@ pub trait Driver: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// The driver has no client certificates, as in the default implementation. It may also report unusable files here, or leave that to
-    /// [`connect`](Self::connect).
+    /// The driver has no client certificates, as in the default implementation. It may also report unusable
+    /// files here, or leave that to [`connect`](Self::connect).
     fn with_client_certificate(self, _certificate: &ClientCertificate) -> Result<Self, TlsError> {
         Err(TlsError::NoClientCertificates)
     }
 
-    /// Connects to the first host of the connection string that satisfies its `target_session_attrs`. With `is_pooled`, a connection
-    /// pooler may run each transaction in another session of the server, which lacks earlier prepared statements.
+    /// Connects to the first host of the connection string that satisfies its `target_session_attrs`. With
+    /// `is_pooled`, a connection pooler may run each transaction in another session of the server, which
+    /// lacks earlier prepared statements.
     fn connect(
         &self,
         config: &Config,
         is_pooled: bool,
     ) -> impl Future<Output = Result<Self::Connection, BoxError>> + Send;
 
-    /// Whether the driver knows that the connection is closed, or cannot be used for another transaction. A driver that detects this only
-    /// with the next statement returns false.
+    /// Whether the driver knows that the connection is closed, or cannot be used for another transaction. A
+    /// driver that detects this only with the next statement returns false.
     fn is_closed(connection: &Self::Connection) -> bool;
 
-    /// Clears the driver's caches of prepared statements and types. Called when a connection through a pooler has begun a transaction,
-    /// because the session has no prepared statements, and after some rollbacks, because a migration may have outdated the caches. The
-    /// default is for drivers without a cache.
+    /// Clears the driver's caches of prepared statements and types. Called when a connection through a pooler
+    /// has begun a transaction, because the session has no prepared statements, and after some rollbacks,
+    /// because a migration may have outdated the caches. The default is for drivers without a cache.
     fn forget_statements(
         _connection: &mut Self::Connection,
     ) -> impl Future<Output = Result<(), BoxError>> + Send {
         async { Ok(()) }
     }
 
-    /// Runs statements without parameters as one simple query. Returns the columns of the last row in the server's text format, empty for
-    /// null.
+    /// Runs statements without parameters as one simple query. Returns the columns of the last row in the
+    /// server's text format, empty for null.
     fn run(
         connection: &mut Self::Connection,
         statements: &str,
     ) -> impl Future<Output = Result<Vec<String>, BoxError>> + Send;
 
-    /// Classifies an error. None if neither the server nor the connection has caused it, or if it is not from this driver.
+    /// Classifies an error. None if neither the server nor the connection has caused it, or if it is not from
+    /// this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
 
-    /// The name of the server routine that reported an error. The library uses it to recognise a cached statement that a migration has
-    /// invalidated, because this error shares its `SQLSTATE` with permanent errors. With the default implementation, such a statement
-    /// causes a final No instead of a retryable one.
+    /// The name of the server routine that reported an error. The library uses it to recognise a cached
+    /// statement that a migration has invalidated, because this error shares its `SQLSTATE` with permanent
+    /// errors. With the default implementation, such a statement causes a final No instead of a retryable
+    /// one.
     fn routine<'a>(_error: &'a (dyn Error + 'static)) -> Option<&'a str> {
         None
     }
 
-    /// Called when the connection has opened the SQL transaction of a branch. For drivers that pass the transaction's id to operations.
+    /// Called when the connection has opened the SQL transaction of a branch. For drivers that pass the
+    /// transaction's id to operations.
     fn begun(_connection: &mut Self::Connection, _transaction: TransactionId) {}
 
-    /// The server's error that has aborted the SQL transaction, if the driver knows it. An operation with pipelined statements may return
-    /// the error of a later one, "current transaction is aborted", which does not show whether a retry may succeed.
+    /// The server's error that has aborted the SQL transaction, if the driver knows it. An operation with
+    /// pipelined statements may return the error of a later one, "current transaction is aborted", which does
+    /// not show whether a retry may succeed.
     fn take_abort_cause(_connection: &mut Self::Connection) -> Option<BoxError> {
         None
     }
 
-    /// Whether the driver knows that the SQL transaction has made changes, and that no statement has failed. If it returns false, the
-    /// library asks the server, which costs a round trip.
+    /// Whether the driver knows that the SQL transaction has made changes, and that no statement has failed.
+    /// If it returns false, the library asks the server, which costs a round trip.
     fn has_written(_connection: &Self::Connection) -> bool {
         false
     }

@@ -8,8 +8,8 @@ use super::driver::{BoxError, Cause, Driver};
 /// The errors with which the server ends a session whose transaction was idle, or open, for too long.
 pub const TRANSACTION_TIMEOUTS: [&str; 2] = ["25P03", "25P04"];
 
-/// Logs an error that has ended a connection between two statements. A timeout is a warning, because the next statement only reports a
-/// closed connection.
+/// Logs an error that has ended a connection between two statements. A timeout is a warning, because the next
+/// statement only reports a closed connection.
 pub(super) fn log_loss(error: &tokio_postgres::Error) {
     let is_timeout = error
         .code()

@@ -1,6 +1,7 @@
 //! Connects to the first of several hosts that answers.
 //!
-//! `tokio-postgres` tries the next host only after an error, so a frozen server that accepts connections would block all later hosts.
+//! `tokio-postgres` tries the next host only after an error, so a frozen server that accepts connections
+//! would block all later hosts.
 
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ pub(super) fn count_hosts(config: &Config) -> usize {
     config.get_hosts().len().max(config.get_hostaddrs().len())
 }
 
-/// One configuration for each host, in the order of the attempts. If the lists of hosts, addresses and ports do not match in length, the
-/// configuration is returned whole, so that the driver reports the mismatch.
+/// One configuration for each host, in the order of the attempts. If the lists of hosts, addresses and ports
+/// do not match in length, the configuration is returned whole, so that the driver reports the mismatch.
 pub(super) fn split_hosts(config: &Config) -> Vec<Config> {
     let (hosts, addresses, ports) = (config.get_hosts(), config.get_hostaddrs(), config.get_ports());
     let count = hosts.len();
@@ -88,8 +89,8 @@ fn without_hosts(config: &Config) -> Config {
     copy
 }
 
-/// Hedged attempts: the next starts after an error or after `delay`, and earlier ones continue, because their host may only be slow.
-/// Returns the first success, or else all errors.
+/// Hedged attempts: the next starts after an error or after `delay`, and earlier ones continue, because their
+/// host may only be slow. Returns the first success, or else all errors.
 pub(super) async fn first_success<T, E>(
     attempts: Vec<impl Future<Output = Result<T, E>>>,
     delay: Duration,

@@ -1,7 +1,8 @@
-//! Collects the settings of a connection as libpq does: from the connection string, then from the service that it names, then from the
-//! `PG…` environment variables. The first source that has a setting wins.
+//! Collects the settings of a connection as libpq does: from the connection string, then from the service
+//! that it names, then from the `PG…` environment variables. The first source that has a setting wins.
 //!
-//! A setting that this library cannot honour is refused, whatever its source, because most of them concern security.
+//! A setting that this library cannot honour is refused, whatever its source, because most of them concern
+//! security.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -94,7 +95,8 @@ impl LibpqSettings {
         self.0.into_iter().map(pair).collect()
     }
 
-    /// Removes the settings of libpq that `tokio-postgres` lacks. Fails unless the connection behaves as they demand.
+    /// Removes the settings of libpq that `tokio-postgres` lacks. Fails unless the connection behaves as they
+    /// demand.
     fn remove_foreign(&mut self) -> Result<(), UrlError> {
         for (name, value) in std::mem::take(&mut self.0) {
             let remedy = match (&*name, &*String::from_utf8_lossy(&value)) {
@@ -188,7 +190,8 @@ impl LibpqSettings {
         Ok(settings)
     }
 
-    /// A repeated host or port extends the list, as in `tokio-postgres`. Any other setting keeps its last value.
+    /// A repeated host or port extends the list, as in `tokio-postgres`. Any other setting keeps its last
+    /// value.
     fn set(&mut self, name: &str, value: Vec<u8>) {
         match self.0.get_mut(name) {
             Some(list) if ["host", "hostaddr", "port"].contains(&name) => {
@@ -199,7 +202,8 @@ impl LibpqSettings {
     }
 }
 
-/// Whether the text before a URL's first `@` has reached the query, as in `db/shop?user=me@corp`. A password may contain `/` and `?`.
+/// Whether the text before a URL's first `@` has reached the query, as in `db/shop?user=me@corp`. A password
+/// may contain `/` and `?`.
 fn has_query(before: &str) -> bool {
     let query = before.split_once('/').and_then(|(_, path)| path.split_once('?'));
     query.is_some_and(|(_, query)| query.contains('='))

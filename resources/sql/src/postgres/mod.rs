@@ -1,6 +1,8 @@
-//! The library's own connections to PostgreSQL: connection strings, TLS, dialling, and the interface to a service's driver.
+//! The library's own connections to PostgreSQL: connection strings, TLS, dialling, and the interface to a
+//! service's driver.
 
-// The border to the project's other crates; the names that services use are documented, and re-exported there.
+// The border to the project's other crates; the names that services use are documented, and re-exported
+// there.
 #![allow(missing_docs)]
 
 pub mod connection;

@@ -1,4 +1,5 @@
-//! libpq's password file, `~/.pgpass`: lines of the form `host:port:database:user:password`, in which `*` matches anything.
+//! libpq's password file, `~/.pgpass`: lines of the form `host:port:database:user:password`, in which `*`
+//! matches anything.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -8,8 +9,8 @@ use tokio_postgres::config::Host;
 
 use super::connection_string::SOCKET_FOLDERS;
 
-/// Gives a configuration for one host the password that the file has for it, unless it has one. Reads the file each time, so that a
-/// changed password needs no restart.
+/// Gives a configuration for one host the password that the file has for it, unless it has one. Reads the
+/// file each time, so that a changed password needs no restart.
 pub(super) async fn add_password(file: &Path, config: &mut Config) {
     if config.get_password().is_some() {
         return;

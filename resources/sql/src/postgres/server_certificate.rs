@@ -1,5 +1,5 @@
-//! The parts of a server's certificate that rustls does not read: the key of an X.509 version 1 certificate, and the hash that binds a
-//! login to its TLS session.
+//! The parts of a server's certificate that rustls does not read: the key of an X.509 version 1 certificate,
+//! and the hash that binds a login to its TLS session.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::WebPkiSupportedAlgorithms;
@@ -57,8 +57,9 @@ impl Version1Key {
     }
 }
 
-/// The channel binding `tls-server-end-point` of RFC 5929: the certificate's hash, by the function of its signature, but SHA-256 at least.
-/// None if the signature's algorithm names no function. `tokio-postgres` keeps its own result private.
+/// The channel binding `tls-server-end-point` of RFC 5929: the certificate's hash, by the function of its
+/// signature, but SHA-256 at least. None if the signature's algorithm names no function. `tokio-postgres`
+/// keeps its own result private.
 pub(crate) fn end_point_hash(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
     let algorithm = Certificate::from_der(certificate).ok()?.signature_algorithm.oid;
     // Each line has the identifiers for RSA, then those for ECDSA.

@@ -20,7 +20,8 @@ pub enum ServerError {
         role: String,
         /// Why the table cannot be created or used.
         reason: String,
-        /// The SQL that creates the table and grants the privileges, and does the same for the participant's other unusable tables.
+        /// The SQL that creates the table and grants the privileges, and does the same for the participant's
+        /// other unusable tables.
         sql: String,
     },
     /// A table of the participant is partitioned, or has child tables.

@@ -19,21 +19,24 @@ use super::driver::{BoxError, Cause, Driver};
 use super::error_codes::has_code;
 use super::tls::{Tls, TlsError};
 
-/// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or not at all.
+/// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or
+/// not at all.
 ///
-/// Statements are prepared once for each connection, or for each use behind a pooler. If the operation ends the transaction (`COMMIT`,
-/// `ROLLBACK`), the vote is No. To continue after an error, the operation needs a savepoint.
+/// Statements are prepared once for each connection, or for each use behind a pooler. If the operation ends
+/// the transaction (`COMMIT`, `ROLLBACK`), the vote is No. To continue after an error, the operation needs a
+/// savepoint.
 ///
-/// Dropping the future of a statement, as `timeout` and `select!` do, does not cancel the statement. To discard its changes, return an
-/// error or a No, or roll back to a savepoint.
+/// Dropping the future of a statement, as `timeout` and `select!` do, does not cancel the statement. To
+/// discard its changes, return an error or a No, or roll back to a savepoint.
 pub struct Sql {
     #[doc(hidden)]
     pub connection: Connection,
     transaction: TransactionId,
     /// Whether a statement has changed rows.
     has_written: AtomicBool,
-    /// The number of statements that may have failed, plus the number of uses of [`client`](Self::client). After a failure the server has
-    /// released the branch's lock, so another process of the participant may work on the branch.
+    /// The number of statements that may have failed, plus the number of uses of [`client`](Self::client).
+    /// After a failure the server has released the branch's lock, so another process of the participant may
+    /// work on the branch.
     unconfirmed: AtomicUsize,
     /// See [`Driver::take_abort_cause`].
     abort_cause: Mutex<Option<Box<DbError>>>,
@@ -101,7 +104,8 @@ impl Sql {
     /// The underlying client, for other uses: `COPY`, several statements, savepoints.
     pub fn client(&self) -> &Client {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
-        // The recorded cause could become stale: the caller may roll back to a savepoint, and errors on the raw client are not recorded.
+        // The recorded cause could become stale: the caller may roll back to a savepoint, and errors on the
+        // raw client are not recorded.
         *self.abort_cause() = None;
         self.connection.expect_lookup_of_types();
         &self.connection.client
@@ -113,8 +117,8 @@ impl Sql {
         self.connection.forget_all();
     }
 
-    /// Prepares a statement, which counts as unconfirmed until [`record_result`](Self::record_result) is called. If the operation drops
-    /// the future before that, the server may still execute the statement.
+    /// Prepares a statement, which counts as unconfirmed until [`record_result`](Self::record_result) is
+    /// called. If the operation drops the future before that, the server may still execute the statement.
     async fn prepare(&self, sql: &str) -> Result<Statement, Error> {
         self.unconfirmed.fetch_add(1, Ordering::Relaxed);
         let prepared = self.connection.prepare_cached(sql).await;
@@ -137,8 +141,8 @@ impl Sql {
 
     async fn record_error(&self, error: &Error) {
         if has_code(error, &SqlState::IN_FAILED_SQL_TRANSACTION) {
-            // Yields so that a concurrent statement can record the error that aborted the transaction. If this statement returned first,
-            // `try_join!` would drop the other one with its reply unread.
+            // Yields so that a concurrent statement can record the error that aborted the transaction. If
+            // this statement returned first, `try_join!` would drop the other one with its reply unread.
             tokio::task::yield_now().await;
         } else if let Some(cause) = error.as_db_error() {
             *self.abort_cause() = Some(Box::new(cause.clone()));
@@ -223,7 +227,8 @@ impl Driver for TokioPostgres {
         // Other errors, such as a failed conversion, come from the service's code.
         let source = std::error::Error::source(error);
         let is_io = source.is_some_and(|source| source.is::<std::io::Error>());
-        // A statement that cannot be encoded, as with a NUL, was never sent. The driver reveals the kind of an error only in its text.
+        // A statement that cannot be encoded, as with a NUL, was never sent. The driver reveals the kind of
+        // an error only in its text.
         let is_connection = error.is_closed() || (is_io && !error.to_string().starts_with("error encoding"));
         is_connection.then_some(Cause::Connection)
     }
@@ -248,15 +253,16 @@ impl Driver for TokioPostgres {
     }
 }
 
-/// Finds the server's error, either bare or inside the driver's `Error`. Wrappers such as `anyhow` and `#[error(transparent)]` expose only
-/// the bare error.
+/// Finds the server's error, either bare or inside the driver's `Error`. Wrappers such as `anyhow` and
+/// `#[error(transparent)]` expose only the bare error.
 fn db_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a DbError> {
     error
         .downcast_ref()
         .or_else(|| error.downcast_ref::<Error>()?.as_db_error())
 }
 
-/// Whether the first word shows that the statement changes rows. For other statements the library asks the server before the vote.
+/// Whether the first word shows that the statement changes rows. For other statements the library asks the
+/// server before the vote.
 fn is_write(sql: &str) -> bool {
     let verb = sql.split_whitespace().next().unwrap_or_default();
     ["insert", "update", "delete", "merge"]

@@ -19,24 +19,26 @@ use super::quoting::identifier;
 use super::sql::{Sql, TokioPostgres};
 use crate::drivers::{REACHES_SERVER, UNSUPPORTED};
 
-/// Default timeouts, which the connection string can change. The operating system's defaults are minutes to hours.
+/// Default timeouts, which the connection string can change. The operating system's defaults are minutes to
+/// hours.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The overall timeout of a login, in multiples of `connect_timeout`. `tokio-postgres` applies `connect_timeout` only to the TCP handshake,
-/// so a frozen server would block the login forever.
+/// The overall timeout of a login, in multiples of `connect_timeout`. `tokio-postgres` applies
+/// `connect_timeout` only to the TCP handshake, so a frozen server would block the login forever.
 const TIMEOUTS_PER_LOGIN: u32 = 4;
 
-/// With `target_session_attrs=read-write`, the time after which the next host is tried in parallel. Without that setting the delay is
-/// `connect_timeout`, because a standby could otherwise win against a slow primary.
+/// With `target_session_attrs=read-write`, the time after which the next host is tried in parallel. Without
+/// that setting the delay is `connect_timeout`, because a standby could otherwise win against a slow primary.
 const NEXT_PRIMARY_DELAY: Duration = Duration::from_secs(1);
 
-/// Timeout of each step that sets up a session or checks the server. It is long, because creating a table waits for the disk.
+/// Timeout of each step that sets up a session or checks the server. It is long, because creating a table
+/// waits for the disk.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They detect a server whose machine or
-/// network has failed. Without them a commit would try one dead connection of the pool after another, each until
-/// [`UNACKNOWLEDGED_TIMEOUT`].
+/// Idle time before the first TCP keepalive probe of a connection, and the interval of the probes. They
+/// detect a server whose machine or network has failed. Without them a commit would try one dead connection
+/// of the pool after another, each until [`UNACKNOWLEDGED_TIMEOUT`].
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -46,8 +48,8 @@ const MIXED_HOSTS: &str = "the connection leads to a pooler, but an earlier one 
 /// Makes the server end a session whose client does not respond.
 const KEEPALIVE: &str = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c tcp_user_timeout=15000";
 
-/// The setting for the interval at which the server checks the connection to its client during a statement, and its value in
-/// milliseconds.
+/// The setting for the interval at which the server checks the connection to its client during a statement,
+/// and its value in milliseconds.
 pub const CLIENT_CHECK: (&str, &str) = ("client_connection_check_interval", "250");
 
 /// No connection could be made.
@@ -97,7 +99,8 @@ pub struct Target {
     password_file: Option<PathBuf>,
     /// libpq's password file, for connections that have no other password.
     pub passfile: Option<PathBuf>,
-    /// Whether connections lead through a pooler, which may run each transaction in another session of the server.
+    /// Whether connections lead through a pooler, which may run each transaction in another session of the
+    /// server.
     pub is_pooled: bool,
 }
 
@@ -133,8 +136,8 @@ impl Target {
             Ok(mut sql) => {
                 if reaches_server::<TokioPostgres>(&mut sql).await? {
                     if has_several_hosts(&config) {
-                        // Keeps the option for later connections. If one of the hosts is a pooler, it usually refuses a connection with
-                        // this option, and the client tries the next host.
+                        // Keeps the option for later connections. If one of the hosts is a pooler, it usually
+                        // refuses a connection with this option, and the client tries the next host.
                         self.config = config;
                     }
                     self.enable_warnings(&mut sql).await?;
@@ -152,7 +155,8 @@ impl Target {
         self.connect(driver).await
     }
 
-    /// Makes this connection and later ones receive warnings: only a warning reveals a cancelled wait for the synchronous standbys.
+    /// Makes this connection and later ones receive warnings: only a warning reveals a cancelled wait for the
+    /// synchronous standbys.
     async fn enable_warnings(&mut self, first: &mut Sql) -> Result<(), ConnectionError> {
         let name = "client_min_messages";
         let set = format!(
@@ -166,8 +170,8 @@ impl Target {
         Ok(())
     }
 
-    /// Whether a pooler has refused the option in `config`. The combined error of several hosts has no `SQLSTATE`, so each host is retried
-    /// separately.
+    /// Whether a pooler has refused the option in `config`. The combined error of several hosts has no
+    /// `SQLSTATE`, so each host is retried separately.
     async fn leads_to_pooler(
         &self,
         driver: &TokioPostgres,
@@ -190,9 +194,10 @@ impl Target {
         false
     }
 
-    /// Makes the server detect within seconds that a client, its machine or its network has failed. With the default settings, an open
-    /// transaction would keep its locks for hours. Applies to later connections, but not through a pooler, which has its own settings.
-    /// Returns whether the server supports [`CLIENT_CHECK`].
+    /// Makes the server detect within seconds that a client, its machine or its network has failed. With the
+    /// default settings, an open transaction would keep its locks for hours. Applies to later connections,
+    /// but not through a pooler, which has its own settings. Returns whether the server supports
+    /// [`CLIENT_CHECK`].
     pub async fn enable_dead_client_detection(&mut self, first: &Sql) -> Result<bool, ConnectionError> {
         let (name, value) = CLIENT_CHECK;
         // Set only for this statement, because behind a pooler the setting would leak to other clients.
@@ -216,8 +221,8 @@ impl Target {
 
     pub async fn connect<D: Driver>(&self, driver: &D) -> Result<D::Connection, ConnectionError> {
         let mut connection = self.open(driver, &self.config).await?;
-        // Skipped behind a pooler, because the role would leak to its other clients. `check_pooler` returns an error if a role is
-        // configured.
+        // Skipped behind a pooler, because the role would leak to its other clients. `check_pooler` returns
+        // an error if a role is configured.
         if !self.is_pooled {
             if has_several_hosts(&self.config) && !reaches_server::<D>(&mut connection).await? {
                 return Err(BoxError::from(MIXED_HOSTS).into());
@@ -270,8 +275,8 @@ impl Target {
     }
 }
 
-/// Connects to the first host of the connection string that accepts the login. `connect` receives the settings for one host, and
-/// with [`accepts_hostaddr`](Driver::ACCEPTS_HOSTADDR) for one of its addresses.
+/// Connects to the first host of the connection string that accepts the login. `connect` receives the
+/// settings for one host, and with [`accepts_hostaddr`](Driver::ACCEPTS_HOSTADDR) for one of its addresses.
 pub async fn connect_to_any<C, F: Future<Output = Result<C, BoxError>>>(
     config: &Config,
     accepts_hostaddr: bool,
@@ -293,7 +298,8 @@ pub async fn connect_to_any<C, F: Future<Output = Result<C, BoxError>>>(
         TargetSessionAttrs::ReadWrite => NEXT_PRIMARY_DELAY,
         _ => connect_timeout(config),
     };
-    // Reports every host, because the error of a standby or of a stopped server would hide that of the primary.
+    // Reports every host, because the error of a standby or of a stopped server would hide that of the
+    // primary.
     let connected = first_success(attempts, delay).await;
     connected.map_err(|errors| BoxError::from(errors.join("; ")).into())
 }
@@ -358,7 +364,8 @@ fn has_several_hosts(config: &Config) -> bool {
     count_hosts(config) > 1
 }
 
-/// Whether the startup option `REACHES_SERVER` has arrived at the server, which shows that the connection is direct.
+/// Whether the startup option `REACHES_SERVER` has arrived at the server, which shows that the connection is
+/// direct.
 async fn reaches_server<D: Driver>(connection: &mut D::Connection) -> Result<bool, ConnectionError> {
     let read = format!("select current_setting('{REACHES_SERVER}', true)");
     Ok(with_setup_timeout(D::run(connection, &read)).await?? == ["yes"])
@@ -372,7 +379,8 @@ fn lacks_tls(error: &BoxError) -> bool {
     cause.is_some_and(|cause| cause.to_string() == "server does not support TLS")
 }
 
-/// The kind of certificate that the verifier has refused. rustls has no variants for these errors, so they are recognised by their text.
+/// The kind of certificate that the verifier has refused. rustls has no variants for these errors, so they
+/// are recognised by their text.
 fn unsupported_certificate(error: &BoxError) -> Option<&'static str> {
     let text = error_chain(&**error);
     let kinds = [

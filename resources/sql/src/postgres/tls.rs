@@ -43,7 +43,8 @@ pub enum TlsError {
     /// A file in `sslcert` or `sslkey` cannot be used.
     #[error(transparent)]
     ClientCertificate(#[from] ClientCertificateError),
-    /// The service's driver does not implement [`Driver::with_client_certificate`](super::driver::Driver::with_client_certificate).
+    /// The service's driver does not implement
+    /// [`Driver::with_client_certificate`](super::driver::Driver::with_client_certificate).
     #[error("the driver does not support client certificates: remove sslcert from the connection string")]
     NoClientCertificates,
     /// The certificates cannot be used.
@@ -63,7 +64,8 @@ fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// The TLS client configuration. Each new connection rereads its files, so that certificate rotation needs no restart.
+/// The TLS client configuration. Each new connection rereads its files, so that certificate rotation needs no
+/// restart.
 pub struct Tls {
     issuers: Issuers,
     client_certificate: Option<ClientCertificate>,
@@ -160,7 +162,8 @@ pub async fn read_root_pem(
         return Ok(None);
     };
     let file = file.clone();
-    // Parses the content here, because sqlx would print all of a malformed file in its error, including a private key.
+    // Parses the content here, because sqlx would print all of a malformed file in its error, including a
+    // private key.
     let read = move || add_root_file(&mut RootCertStore::empty(), &file);
     Ok(Some(spawn_blocking(read).await??))
 }
@@ -253,7 +256,8 @@ impl ServerCertVerifier for Verifier {
             Check::Nothing => Ok(ServerCertVerified::assertion()),
             Check::IssuerAndName(by) => verify(by),
             Check::Issuer(by) => match verify(by) {
-                // rustls checks the host name last, so this error means that the certificate has passed all other checks.
+                // rustls checks the host name last, so this error means that the certificate has passed all
+                // other checks.
                 Err(rustls::Error::InvalidCertificate(
                     CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
                 )) => Ok(ServerCertVerified::assertion()),

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use crate::database::Connection;
 use crate::sql::{BoxError, Dialect, Sql};
 
-/// Each query returns a table's name, its schema, and some of its [properties](Table::has), separated by commas.
+/// Each query returns a table's name, its schema, and some of its [properties](Table::has), separated by
+/// commas.
 const POSTGRES: [&str; 1] = [
     "select relname::text, relnamespace::regnamespace::text, concat_ws(',', \
      (select string_agg(one, ',') from unnest('{select,insert,update,delete}'::text[]) one where has_table_privilege(class.oid, one)), \
@@ -16,7 +17,8 @@ const POSTGRES: [&str; 1] = [
      from pg_class class where relname like 'unanimo%' and relkind not in ('i', 'I', 'S') and pg_table_is_visible(class.oid)",
 ];
 
-/// Separate queries, because the server opens all its databases for a join of these views. The limits override `sql_select_limit`.
+/// Separate queries, because the server opens all its databases for a join of these views. The limits
+/// override `sql_select_limit`.
 const MARIADB: [&str; 3] = [
     "select table_name, table_schema, concat_ws(',', if(engine <> 'InnoDB', 'volatile', null), \
      if(create_options like '%partitioned%', 'partitioned', null)) from information_schema.tables \
@@ -103,8 +105,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Whether the table has a unique `key`; is `partitioned`, `hidden` by row-level security, or `volatile`; or grants this privilege.
-    /// MariaDB's catalog does not show the privilege to delete.
+    /// Whether the table has a unique `key`; is `partitioned`, `hidden` by row-level security, or `volatile`;
+    /// or grants this privilege. MariaDB's catalog does not show the privilege to delete.
     pub(super) fn has(&self, property: &str) -> bool {
         self.properties.iter().any(|one| one == property)
     }
@@ -120,7 +122,8 @@ pub(super) async fn read_tables(sql: &mut impl Catalog) -> Result<HashMap<String
     for (index, query) in queries.iter().enumerate() {
         for row in sql.texts(query).await? {
             let [name, schema, properties] = columns(row);
-            // A table that another process creates between the queries counts as missing, because its properties are incomplete.
+            // A table that another process creates between the queries counts as missing, because its
+            // properties are incomplete.
             if index == 0 {
                 let properties = Vec::new();
                 tables.insert(name.clone(), Table { schema, properties });

@@ -9,7 +9,8 @@ use super::{Schema, runner, versions};
 use crate::check::is_accepted;
 use crate::sql::{BoxError, Dialect};
 
-/// Checks that these groups of tables are up to date and fit for use. Changes nothing. On MariaDB this commits an open transaction.
+/// Checks that these groups of tables are up to date and fit for use. Changes nothing. On MariaDB this
+/// commits an open transaction.
 ///
 /// # Errors
 ///
@@ -19,7 +20,8 @@ pub async fn check(sql: &mut impl Catalog, groups: &[&'static Schema]) -> Result
     refuse(sql, findings, None).await
 }
 
-/// As [`check`], but only for the tables that exist, because a statement on a missing one fails by itself. Returns whether all exist.
+/// As [`check`], but only for the tables that exist, because a statement on a missing one fails by itself.
+/// Returns whether all exist.
 pub(crate) async fn check_existing(
     sql: &mut impl Catalog,
     groups: &[&'static Schema],
@@ -30,8 +32,8 @@ pub(crate) async fn check_existing(
     refuse(sql, findings, None).await.map(|()| is_complete)
 }
 
-/// Migrates and checks the `needed` groups of tables. If an administrator has to act, the error also has the SQL for the groups that may
-/// be needed `later`, so that once is enough.
+/// Migrates and checks the `needed` groups of tables. If an administrator has to act, the error also has the
+/// SQL for the groups that may be needed `later`, so that once is enough.
 ///
 /// # Errors
 ///
@@ -43,7 +45,8 @@ pub async fn prepare(
 ) -> Result<(), TableError> {
     let mut findings = inspect(sql, needed).await?;
     let mut denial = None;
-    // A role that may not use the existing tables creates no others: they would belong to this role, which may be the wrong one.
+    // A role that may not use the existing tables creates no others: they would belong to this role, which
+    // may be the wrong one.
     if findings.iter().all(|finding| finding.fault == Fault::Missing) {
         if findings.is_empty() || !read_session(sql).await?.schema.is_empty() {
             denial = migrate(sql, needed).await?;
@@ -77,9 +80,11 @@ enum Fault {
     /// The step is not applied.
     Missing,
     Privileges,
-    /// Row-level security has no policy, so queries silently find no rows. Policies are the owner's responsibility.
+    /// Row-level security has no policy, so queries silently find no rows. Policies are the owner's
+    /// responsibility.
     Hidden,
-    /// Rows are deleted by `ctid`, which is unique within one partition only; a key or a sequence may not span the partitions either.
+    /// Rows are deleted by `ctid`, which is unique within one partition only; a key or a sequence may not
+    /// span the partitions either.
     Partitioned,
     Keyless,
     /// The table is unlogged, or its engine has no transactions.
@@ -219,7 +224,8 @@ async fn refuse(
     })
 }
 
-/// The SQL that mends the findings. It names each table's schema, because the administrator's session may have another.
+/// The SQL that mends the findings. It names each table's schema, because the administrator's session may
+/// have another.
 fn remedy(dialect: Dialect, findings: &[Finding], default_schema: &str, grantee: &str) -> String {
     let mut statements = Vec::new();
     let (mut current, mut schema_start) = (None, 0);

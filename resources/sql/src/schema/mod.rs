@@ -1,19 +1,22 @@
-//! The library's own tables in a service's database: their migrations, and the check that they are fit for use.
+//! The library's own tables in a service's database: their migrations, and the check that they are fit for
+//! use.
 //!
-//! The tables come in groups that a service may use alone, such as [`OUTBOX`]. Each group has numbered `.sql` files for each database in
-//! `migrations/`, whose readme explains their format. A file consists of *steps*, and each step has a condition that shows whether the
-//! database has it already. [`Schema::create`] runs the other steps, and then records the version in `unanimo_migrations`.
+//! The tables come in groups that a service may use alone, such as [`OUTBOX`]. Each group has numbered `.sql`
+//! files for each database in `migrations/`, whose readme explains their format. A file consists of *steps*,
+//! and each step has a condition that shows whether the database has it already. [`Schema::create`] runs the
+//! other steps, and then records the version in `unanimo_migrations`.
 //!
-//! So the catalog decides what runs, not the version table. This adopts tables that an earlier release or an administrator has made
-//! without recording a version, needs no privilege and takes no lock if nothing is missing, and resumes after a crash on MariaDB, whose
-//! DDL is not transactional. The version table tells a process what the catalog cannot: whether it may use tables that a later release
-//! has migrated.
+//! So the catalog decides what runs, not the version table. This adopts tables that an earlier release or an
+//! administrator has made without recording a version, needs no privilege and takes no lock if nothing is
+//! missing, and resumes after a crash on MariaDB, whose DDL is not transactional. The version table tells a
+//! process what the catalog cannot: whether it may use tables that a later release has migrated.
 //!
-//! A change to a table that branches write cannot get its lock while one of them is in doubt, and only the starting process may be able to
-//! end that branch. Such a step may be *deferred*: a start tries it once and goes on without it, and [`Schema::apply_deferred`] retries.
+//! A change to a table that branches write cannot get its lock while one of them is in doubt, and only the
+//! starting process may be able to end that branch. Such a step may be *deferred*: a start tries it once and
+//! goes on without it, and [`Schema::apply_deferred`] retries.
 //!
-//! [`check`] refuses tables that would silently lose or repeat work. [`prepare`] combines both, for those who create their tables at their
-//! start. If an administrator has to act, the error has all the SQL.
+//! [`check`] refuses tables that would silently lose or repeat work. [`prepare`] combines both, for those who
+//! create their tables at their start. If an administrator has to act, the error has all the SQL.
 
 mod catalog;
 mod error;
@@ -146,7 +149,8 @@ impl Schema {
         plan.get_or_init(|| Plan::new(dialect, self.name, files))
     }
 
-    /// The statements of all migrations, and those that record the version. They may run again, and on the tables of any earlier release.
+    /// The statements of all migrations, and those that record the version. They may run again, and on the
+    /// tables of any earlier release.
     pub fn statements(&'static self, dialect: Dialect) -> impl Iterator<Item = &'static str> {
         let plan = self.plan(dialect);
         let steps = plan.steps.iter().flat_map(|step| &step.script);
@@ -158,12 +162,14 @@ impl Schema {
         self.statements(dialect).map(|one| format!("{one};\n")).collect()
     }
 
-    /// Applies the migrations that the database lacks. Several processes may call this concurrently. On PostgreSQL a table is missing only
-    /// if no schema in the `search_path` has it. On MariaDB this commits an open transaction.
+    /// Applies the migrations that the database lacks. Several processes may call this concurrently. On
+    /// PostgreSQL a table is missing only if no schema in the `search_path` has it. On MariaDB this commits
+    /// an open transaction.
     ///
     /// # Errors
     ///
-    /// The role may not apply a missing migration, or the tables are [too new](TableError::Newer) or [in use](TableError::InUse).
+    /// The role may not apply a missing migration, or the tables are [too new](TableError::Newer) or [in
+    /// use](TableError::InUse).
     pub async fn create(&'static self, sql: &mut impl Sql) -> Result<(), BoxError> {
         runner::run(sql, self.plan(sql.dialect()))
             .await
@@ -174,7 +180,8 @@ impl Schema {
             })
     }
 
-    /// Tries once more the steps that [`create`](Self::create) may have deferred. Returns the SQL of those that are still missing.
+    /// Tries once more the steps that [`create`](Self::create) may have deferred. Returns the SQL of those
+    /// that are still missing.
     ///
     /// # Errors
     ///

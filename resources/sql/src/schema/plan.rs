@@ -8,7 +8,8 @@ use crate::sql::Dialect;
 /// The advisory lock of a PostgreSQL transaction that changes tables. Earlier releases take it, too.
 pub(super) const LOCK: &str = "pg_advisory_xact_lock(8388019482736612)";
 
-/// How long a change to an existing table waits for its lock. All other statements on the table queue behind it.
+/// How long a change to an existing table waits for its lock. All other statements on the table queue behind
+/// it.
 const LOCK_TIMEOUT: &str = "100ms";
 
 const CREATE_TABLE: &str = "create table if not exists ";
@@ -75,7 +76,8 @@ impl Plan {
     }
 }
 
-/// A statement that reports one row if the condition holds, and none otherwise. [`Sql`](crate::Sql) returns no values, but it counts rows.
+/// A statement that reports one row if the condition holds, and none otherwise. [`Sql`](crate::Sql) returns
+/// no values, but it counts rows.
 pub(super) fn probe(dialect: Dialect, condition: &str) -> String {
     match dialect {
         Dialect::Postgres => format!("select where {condition}"),
@@ -100,8 +102,9 @@ impl Step {
         let body = statements.join(";\n");
         let (script, apply) = match (kind, dialect) {
             (_, Dialect::MariaDb) => (statements.clone(), statements),
-            // Without `if not exists`, a table that another process has just created also skips the indexes. `create index` would wait
-            // for all transactions that have written to the table, and one may be a branch in doubt that waits for this process.
+            // Without `if not exists`, a table that another process has just created also skips the indexes.
+            // `create index` would wait for all transactions that have written to the table, and one may be a
+            // branch in doubt that waits for this process.
             (StepKind::Create(_), Dialect::Postgres) => {
                 let create = body.replacen(CREATE_TABLE, "create table ", 1);
                 let apply = format!(
@@ -110,7 +113,8 @@ impl Step {
                 );
                 (statements, vec![apply])
             }
-            // The condition is read again under the table's lock, because another process may have applied the step meanwhile.
+            // The condition is read again under the table's lock, because another process may have applied
+            // the step meanwhile.
             (StepKind::Change { .. }, Dialect::Postgres) => {
                 let apply = format!(
                     "do $migration$ declare timeout text := current_setting('lock_timeout'); begin \
@@ -119,8 +123,8 @@ impl Step {
                 );
                 (with_lock_timeout(statements), vec![apply])
             }
-            // Has no `lock table`, so that a role which may not change the table makes nobody wait. An error would abort the caller's
-            // transaction.
+            // Has no `lock table`, so that a role which may not change the table makes nobody wait. An error
+            // would abort the caller's transaction.
             (StepKind::Deferrable { .. }, Dialect::Postgres) => {
                 let apply = format!(
                     "do $migration$ declare timeout text := current_setting('lock_timeout'); begin \
@@ -156,7 +160,8 @@ pub(super) struct Source {
     pub(super) statements: Vec<String>,
 }
 
-/// Splits a file into steps, without its comments. A step begins with `create table`, or with the directive `-- unless:`.
+/// Splits a file into steps, without its comments. A step begins with `create table`, or with the directive
+/// `-- unless:`.
 pub(super) fn parse(file: &'static str) -> Vec<Source> {
     let mut steps: Vec<Source> = Vec::new();
     let (mut demands, mut changed_table, mut statement) = (Demands::default(), "", Vec::new());

@@ -8,11 +8,13 @@ use super::error::TableError;
 use super::plan::{Plan, Step, StepKind};
 use crate::sql::{BoxError, Dialect, Sql};
 
-/// How often a change to an existing table tries to get its lock. In the pauses the table serves other sessions.
+/// How often a change to an existing table tries to get its lock. In the pauses the table serves other
+/// sessions.
 const ATTEMPTS: usize = 30;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Ends the caller's transaction, as DDL would, and enables autocommit: without it a serializable session locks the rows that a probe reads.
+/// Ends the caller's transaction, as DDL would, and enables autocommit: without it a serializable session
+/// locks the rows that a probe reads.
 const MARIADB_ENTER: [&str; 2] = [
     "commit and no chain no release",
     "set @unanimo_old_autocommit = @@autocommit, @unanimo_old_table_wait = @@lock_wait_timeout, \
@@ -22,7 +24,8 @@ const MARIADB_ENTER: [&str; 2] = [
 const MARIADB_LEAVE: &str = "set autocommit = @unanimo_old_autocommit, lock_wait_timeout = @unanimo_old_table_wait, \
      innodb_lock_wait_timeout = @unanimo_old_row_wait";
 
-/// Serialises the processes that migrate one database: on MySQL they would deadlock, even with `if not exists`.
+/// Serialises the processes that migrate one database: on MySQL they would deadlock, even with `if not
+/// exists`.
 const MARIADB_LOCK: &str = "do get_lock(concat('unanimo_tables/', crc32(database())), 60)";
 const MARIADB_UNLOCK: &str = "do release_lock(concat('unanimo_tables/', crc32(database())))";
 
@@ -102,7 +105,8 @@ async fn try_deferrable(sql: &mut impl Sql, plan: &'static Plan) -> Result<Optio
     Ok((!missing.is_empty()).then(|| missing.join(";\n") + ";"))
 }
 
-/// Skips a step that the database has, because even `create table if not exists` needs the privilege to create tables.
+/// Skips a step that the database has, because even `create table if not exists` needs the privilege to
+/// create tables.
 async fn apply(sql: &mut impl Sql, step: &'static Step) -> Result<(), TableError> {
     let table = step.table;
     if is_applied(sql, step).await? {

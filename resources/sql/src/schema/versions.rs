@@ -1,8 +1,8 @@
 //! The version table, `unanimo_migrations`.
 //!
-//! It lives beside the tables that it describes: in their database on MariaDB, and in their schema on PostgreSQL, whichever other schemas
-//! the `search_path` has. A missing or unreadable version table counts as empty, because an administrator may have made the other tables
-//! for a release that had none.
+//! It lives beside the tables that it describes: in their database on MariaDB, and in their schema on
+//! PostgreSQL, whichever other schemas the `search_path` has. A missing or unreadable version table counts as
+//! empty, because an administrator may have made the other tables for a release that had none.
 
 use super::error::TableError;
 use super::plan::{LOCK, parse, probe};
@@ -58,8 +58,8 @@ impl Versions {
         }
     }
 
-    /// Records the known migrations, if that is possible at once. The tables work without these rows, so neither a missing privilege nor
-    /// the lock of a backup may fail a start.
+    /// Records the known migrations, if that is possible at once. The tables work without these rows, so
+    /// neither a missing privilege nor the lock of a backup may fail a start.
     pub(super) async fn record(&'static self, sql: &mut impl Sql) -> Result<(), BoxError> {
         if self.latest == 0 || self.has_row(sql, self.latest, 0).await? {
             return Ok(());
@@ -110,8 +110,8 @@ fn for_postgres(group: &str, latest: usize, first_table: &str) -> (Vec<String>, 
         "insert into {TABLE} (table_group, version) select '{group}', generate_series(1, {latest}) \
          except select table_group, version from {TABLE}"
     );
-    // A logical subscriber stalls at the first row of a table that it lacks, so a table that a publication would carry is left to the
-    // administrator. An exception also restores the settings.
+    // A logical subscriber stalls at the first row of a table that it lacks, so a table that a publication
+    // would carry is left to the administrator. An exception also restores the settings.
     let record = format!(
         "do $migration$ declare path text := current_setting('search_path'); timeout text := current_setting('lock_timeout'); begin \
          perform set_config('search_path', {schema}::regnamespace::text, true); set local lock_timeout = '1s'; perform {LOCK}; \
@@ -122,7 +122,8 @@ fn for_postgres(group: &str, latest: usize, first_table: &str) -> (Vec<String>, 
          exception when others then null; end $migration$"
     );
     script.push(insert);
-    // `query_to_xml` runs a query whose table is known only at run time. Its result is empty if the query has no rows.
+    // `query_to_xml` runs a query whose table is known only at run time. Its result is empty if the query has
+    // no rows.
     let find = format!(
         "select from pg_class where relname = '{TABLE}' and relnamespace = {schema} \
          and case when relname = '{TABLE}' and relnamespace = {schema} and has_table_privilege(oid, 'select') then query_to_xml(format(\

@@ -105,7 +105,8 @@ async fn on_tokio_postgres() {
     assert_safe(postgres(&url).await, "tokio_postgres").await;
 }
 
-/// A pooler's session is shared, so it must not be left read-only, and changes after a stray end are not prevented.
+/// A pooler's session is shared, so it must not be left read-only, and changes after a stray end are not
+/// prevented.
 #[tokio::test]
 async fn behind_a_pooler() {
     let url = create(Dialect::Postgres, "pooled").await;

@@ -1,12 +1,13 @@
-//! What ordinary code does on a lent connection. The tests of the SQL layer, and of each of its users, run all of it.
+//! What ordinary code does on a lent connection. The tests of the SQL layer, and of each of its users, run
+//! all of it.
 
 use unanimo_sql::{Connection, Dialect, Sql};
 
 pub(crate) const EFFECT: &str = "insert into moves values (1)";
 pub(crate) const MOVES: &str = "select count(*) from moves";
 
-/// The table of the effects, and a tenant with a role and a table of the same name. Roles belong to the server, so its name is the
-/// database's.
+/// The table of the effects, and a tenant with a role and a table of the same name. Roles belong to the
+/// server, so its name is the database's.
 pub(crate) fn set_up(dialect: Dialect, database: &str) -> String {
     let columns = "(amount bigint check (amount > 0), mail varchar(40) unique)";
     let moves = format!("create table moves (amount bigint); create table cards {columns}");
@@ -31,7 +32,8 @@ pub(crate) fn endings(dialect: Dialect) -> Vec<Ending> {
         Dialect::Postgres => &["select 1 / 0", EFFECT],
         Dialect::MariaDb => &["truncate cards", EFFECT],
     };
-    // MySQL lets a transaction that begins within the lent one write, too. Its caller's work is set aside anyway.
+    // MySQL lets a transaction that begins within the lent one write, too. Its caller's work is set aside
+    // anyway.
     let helper: &[&str] = match dialect {
         Dialect::Postgres => &["begin", EFFECT, "commit", EFFECT],
         Dialect::MariaDb => &["begin", "delete from cards", "commit", EFFECT],

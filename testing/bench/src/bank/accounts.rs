@@ -9,10 +9,11 @@ use unanimo_core::TransactionId;
 use super::books::Books;
 use super::{BankError, Change};
 
-/// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal, balances from the books (the
-/// bank's persistent table).
+/// Balances and holds of one bank's accounts. Holds are restored at recovery from the participant's journal,
+/// balances from the books (the bank's persistent table).
 ///
-/// A debit must not spend money that other transactions hold. Nor may it spend unsynced credits, because a crash would undo them.
+/// A debit must not spend money that other transactions hold. Nor may it spend unsynced credits, because a
+/// crash would undo them.
 pub(super) struct Accounts {
     books: Books,
     accounts: HashMap<u32, Account>,
@@ -130,7 +131,8 @@ impl Accounts {
         Ok(checked)
     }
 
-    /// Restores the holds of a prepared change after a restart, unless it was applied. The balance is not checked again.
+    /// Restores the holds of a prepared change after a restart, unless it was applied. The balance is not
+    /// checked again.
     pub(super) fn restore_promise(
         &mut self,
         transaction: TransactionId,
@@ -158,7 +160,8 @@ impl Accounts {
     /// Applies a prepared change unless it was applied before, and releases its holds.
     pub(super) fn commit(&mut self, transaction: TransactionId, change: Change) -> Result<(), BankError> {
         let is_held = self.promises.remove(&transaction).is_some();
-        // A change that still had holds is new, because applying a change releases its holds. That saves the lookup.
+        // A change that still had holds is new, because applying a change releases its holds. That saves the
+        // lookup.
         let is_new = is_held || !self.has(transaction)?;
         let account = account(&mut self.accounts, &self.books, change.account)?
             .ok_or_else(|| missing_account(change))?;
@@ -176,8 +179,8 @@ impl Accounts {
         Ok(())
     }
 
-    /// Takes the committed changes since the last call. They have been written to the books; the caller has to record them in the change
-    /// journal.
+    /// Takes the committed changes since the last call. They have been written to the books; the caller has
+    /// to record them in the change journal.
     pub(super) fn take_unsynced(&mut self) -> Result<Vec<AppliedChange>, BankError> {
         self.write_unsynced()?;
         self.written = 0;
@@ -216,7 +219,8 @@ impl Accounts {
         change: Change,
     ) -> Result<Result<AppliedChange, Refusal>, BankError> {
         let applied = |is_new| Ok(Ok(AppliedChange { id, change, is_new }));
-        // `has` first writes all earlier changes to the books. That is required, because the balance written below includes them.
+        // `has` first writes all earlier changes to the books. That is required, because the balance written
+        // below includes them.
         if self.has(id)? {
             return applied(false);
         }

@@ -23,8 +23,9 @@ pub(super) struct Totals {
 
 /// A bank's persistent accounts and changes. Clones share their state.
 ///
-/// The key `a<account>` maps to the account's balance, and `c<id>` to the change made by the transaction or plain call with that id. Both
-/// are written in one batch, so changes are idempotent, and a crash leaves both or neither.
+/// The key `a<account>` maps to the account's balance, and `c<id>` to the change made by the transaction or
+/// plain call with that id. Both are written in one batch, so changes are idempotent, and a crash leaves both
+/// or neither.
 #[derive(Clone)]
 pub(super) struct Books {
     table: Arc<dyn Table>,

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-/// A change of one account. The same encoding serves as a branch's operation, its redo, and the entry in the books.
+/// A change of one account. The same encoding serves as a branch's operation, its redo, and the entry in the
+/// books.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) account: u32,

@@ -13,11 +13,12 @@ use super::books::Books;
 use super::change::BYTES as CHANGE_BYTES;
 use super::{BankError, Change};
 
-/// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery reads little. The memtable
-/// holds up to about 1.5 times as many.
+/// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery
+/// reads little. The memtable holds up to about 1.5 times as many.
 const CHANGES_PER_CHECKPOINT: u64 = 65_536;
 
-/// A change takes 28 bytes in a batched record and 64 in a record of its own, so a segment holds at least one checkpoint's changes.
+/// A change takes 28 bytes in a batched record and 64 in a record of its own, so a segment holds at least one
+/// checkpoint's changes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
 const ID_BYTES: usize = 16;
@@ -26,10 +27,11 @@ const ENTRY_BYTES: usize = ID_BYTES + CHANGE_BYTES;
 /// Maximum changes in one record.
 const MAX_CHANGES_PER_RECORD: usize = 1024;
 
-/// Makes changes durable with a small sequential write; the table receives them in batches. Clones share their state.
+/// Makes changes durable with a small sequential write; the table receives them in batches. Clones share
+/// their state.
 ///
-/// Records hold ids and changes. Replay skips a change that is already in the table. So a change may be in both the journal and the table,
-/// and concurrent changes may be recorded in any order.
+/// Records hold ids and changes. Replay skips a change that is already in the table. So a change may be in
+/// both the journal and the table, and concurrent changes may be recorded in any order.
 #[derive(Clone)]
 pub(super) struct ChangeJournal {
     journal: Journal,
@@ -39,7 +41,8 @@ pub(super) struct ChangeJournal {
     written: Arc<DurableRecords>,
 }
 
-/// Callbacks of durable records. One task runs them in batches, because each would wake another thread if the journal's thread ran it.
+/// Callbacks of durable records. One task runs them in batches, because each would wake another thread if the
+/// journal's thread ran it.
 #[derive(Default)]
 struct DurableRecords {
     pending: Mutex<Vec<(Callback, Result<(), JournalFailure>)>>,
@@ -49,8 +52,8 @@ struct DurableRecords {
 type Callback = Box<dyn FnOnce(Result<(), JournalFailure>) + Send>;
 
 impl ChangeJournal {
-    /// Opens the journal on this disk and replays the changes that the books lack. Blocks. `checkpointer` has to belong to the books'
-    /// table.
+    /// Opens the journal on this disk and replays the changes that the books lack. Blocks. `checkpointer` has
+    /// to belong to the books' table.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
         books: &Books,
@@ -78,8 +81,8 @@ impl ChangeJournal {
         Ok((changes, writer))
     }
 
-    /// Appends changes to the journal, and calls `durable` when they are on disk. The changes must already be in the books, at least in the
-    /// memtable. A change that is recorded twice is applied once.
+    /// Appends changes to the journal, and calls `durable` when they are on disk. The changes must already be
+    /// in the books, at least in the memtable. A change that is recorded twice is applied once.
     pub(super) fn record(
         &self,
         changes: &[(TransactionId, Change)],
@@ -110,8 +113,8 @@ impl ChangeJournal {
         }
     }
 
-    /// Releases the journal's records up to `last` after the next checkpoint. Their changes are already in the memtable, so that checkpoint
-    /// makes them durable.
+    /// Releases the journal's records up to `last` after the next checkpoint. Their changes are already in
+    /// the memtable, so that checkpoint makes them durable.
     fn release_after_checkpoint(&self, last: Sequence) {
         let journal = self.journal.clone();
         self.checkpointer.durable_soon(move |written| match written {
@@ -198,7 +201,8 @@ mod tests {
         TransactionId::new(Timestamp::from_unix_ms(1), number)
     }
 
-    /// Opens the books on `table` and replays the journal on `disk`. If `table` has no accounts yet, first creates them durably.
+    /// Opens the books on `table` and replays the journal on `disk`. If `table` has no accounts yet, first
+    /// creates them durably.
     fn open(disk: &SimulatedDisk, table: &MemoryTable) -> (Books, ChangeJournal, Writer, CheckpointWriter) {
         let table = Arc::new(table.clone());
         let books = Books::new(Arc::clone(&table) as _);
@@ -229,7 +233,8 @@ mod tests {
             let (books, changes, mut writer, _) = open(&disk, &table);
             for number in 1..=10 {
                 let durable = debit_one(&books, &changes, number);
-                // At the crash some changes are only in the journal, some also in the table, and one is in the journal twice.
+                // At the crash some changes are only in the journal, some also in the table, and one is in
+                // the journal twice.
                 if number == 4 {
                     table.checkpoint().unwrap();
                     debit_one(&books, &changes, number);

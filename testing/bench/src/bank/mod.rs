@@ -1,9 +1,10 @@
-//! The benchmark's bank. Unlike the reference bank (`bank-transfer`), it applies the same changes with and without a
-//! transaction, and has group commit.
+//! The benchmark's bank. Unlike the reference bank (`bank-transfer`), it applies the same changes with and
+//! without a transaction, and has group commit.
 //!
-//! Plain and transactional changes share the books, the entry format and the journal, so the difference between them is the cost of the
-//! transaction. A plain change is acknowledged after its forced write. A transactional change is already durable in the participant's
-//! journal once it is prepared, so its record in the bank's journal can linger and share a forced write with others.
+//! Plain and transactional changes share the books, the entry format and the journal, so the difference
+//! between them is the cost of the transaction. A plain change is acknowledged after its forced write. A
+//! transactional change is already durable in the participant's journal once it is prepared, so its record in
+//! the bank's journal can linger and share a forced write with others.
 //!
 //! A bank that keeps its accounts in a database makes the same changes with SQL.
 
@@ -69,8 +70,8 @@ impl From<BankError> for ResourceError {
 }
 
 impl Bank {
-    /// Opens the bank over this table and this disk, with the table's checkpointer. No change becomes durable until the caller runs the
-    /// returned writer.
+    /// Opens the bank over this table and this disk, with the table's checkpointer. No change becomes durable
+    /// until the caller runs the returned writer.
     fn open(
         disk: Arc<dyn Disk>,
         table: Arc<dyn Table>,
@@ -131,7 +132,8 @@ impl Bank {
             .iter()
             .map(|applied| (applied.id, applied.change))
             .collect();
-        // The callback marks the changes as durable, because this future may be dropped before the write completes.
+        // The callback marks the changes as durable, because this future may be dropped before the write
+        // completes.
         let callback = move |result: Result<(), JournalFailure>| {
             if result.is_ok() {
                 accounts

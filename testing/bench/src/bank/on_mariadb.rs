@@ -1,4 +1,5 @@
-//! The bank on MariaDB. It makes a change either as a reservation within a Unanimo transaction, or in a plain SQL transaction.
+//! The bank on MariaDB. It makes a change either as a reservation within a Unanimo transaction, or in a plain
+//! SQL transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,9 +36,9 @@ pub(crate) struct MariaDbBank {
     plain: Arc<PlainConnections<Conn>>,
 }
 
-/// Runs the operation of a branch as a reservation. A debit changes the balance when it is reserved, and a credit when it is confirmed, so
-/// that no transaction can spend money from an undecided transaction. Either kind runs one `update` and one `insert` in total, like a plain
-/// change.
+/// Runs the operation of a branch as a reservation. A debit changes the balance when it is reserved, and a
+/// credit when it is confirmed, so that no transaction can spend money from an undecided transaction. Either
+/// kind runs one `update` and one `insert` in total, like a plain change.
 pub(crate) struct AccountReservation {
     confirm_linger: Option<Duration>,
 }
@@ -150,7 +151,8 @@ impl PlainConnection for Conn {
     type Error = Error;
 
     async fn connect(url: &str) -> Result<Self, Error> {
-        // Connects over TCP, like the resource manager. By default the driver would switch to the server's Unix socket.
+        // Connects over TCP, like the resource manager. By default the driver would switch to the server's
+        // Unix socket.
         let opts = OptsBuilder::from_opts(Opts::from_url(url)?).prefer_socket(false);
         Self::new(opts).await
     }
@@ -174,7 +176,8 @@ impl PlainConnection for Conn {
             Commit::TwoPhase => {
                 self.query_drop(format!("xa end '{id}'; xa prepare '{id}'"))
                     .await?;
-                // Uses the connection that ran `xa prepare`, without a reset in between. Otherwise the server would lose the commit.
+                // Uses the connection that ran `xa prepare`, without a reset in between. Otherwise the server
+                // would lose the commit.
                 self.query_drop(format!("xa commit '{id}'")).await?;
             }
         }

@@ -1,4 +1,5 @@
-//! The bank on PostgreSQL. It runs the same SQL either within a Unanimo transaction, or in a plain SQL transaction.
+//! The bank on PostgreSQL. It runs the same SQL either within a Unanimo transaction, or in a plain SQL
+//! transaction.
 
 use std::sync::Arc;
 
@@ -69,7 +70,8 @@ async fn apply_change(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// Applies the change of a call that has joined an interactive transaction. A refusal is returned as an error, not as a vote.
+/// Applies the change of a call that has joined an interactive transaction. A refusal is returned as an
+/// error, not as a vote.
 async fn apply_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
     match apply_change(sql, change).await? {
         Vote::Yes | Vote::ReadOnly => Ok(()),
@@ -123,7 +125,8 @@ impl PlainConnection for PlainPostgres {
 
 async fn client(url: &str) -> Result<Client, Error> {
     let (client, connection) = connect(url, NoTls).await?;
-    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the
+    // client is dropped.
     tokio::spawn(connection);
     Ok(client)
 }

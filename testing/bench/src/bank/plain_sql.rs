@@ -35,8 +35,8 @@ pub(super) trait PlainConnection: Sized + Send {
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
-/// A pool of connections for plain transactions, as large as both pools of the resource manager together. A connection whose
-/// transaction fails is closed.
+/// A pool of connections for plain transactions, as large as both pools of the resource manager together. A
+/// connection whose transaction fails is closed.
 pub(super) struct PlainConnections<C> {
     pub(super) url: String,
     permits: Semaphore,

@@ -64,7 +64,8 @@ impl bank_server::Bank for Bank {
         _: Request<wire::GetTotalsRequest>,
     ) -> Result<Response<wire::GetTotalsReply>, Status> {
         let bank = self.clone();
-        // Runs on a blocking thread, because reading millions of changes would stall a worker for longer than the keepalive timeout.
+        // Runs on a blocking thread, because reading millions of changes would stall a worker for longer than
+        // the keepalive timeout.
         let summing = tokio::task::spawn_blocking(move || bank.totals());
         let totals = summing
             .await

@@ -12,8 +12,8 @@ use unanimo_participant::{
     Credentials, CredentialsError, DiskExecutor, JoinLayer, Participant, ParticipantOptions, Parts,
     StartError, StartOptions, StopReason,
 };
-use unanimo_proto::transport::{Keepalive, SystemClock, TcpConnector};
 use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
+use unanimo_transport::{Keepalive, SystemClock, TcpConnector};
 
 use super::{Bank, MariaDbBank, PostgresBank};
 use crate::databases::{AdapterSettings, DatabaseUrl, IN_FLIGHT};
@@ -146,8 +146,9 @@ fn participant_parts(config: &BankConfig, syncs: &Syncs) -> Result<Parts, Servin
 
 fn open_bank(config: &BankConfig, syncs: &Syncs) -> Result<Bank, ServingError> {
     let sled = open_table(syncs, config.data.join("accounts"), "packed accounts")?;
-    // The background writer is not started, because each of its small batches would rewrite whole blocks for a few accounts. A checkpoint
-    // writes the blocks more efficiently, since most accounts have changed by then.
+    // The background writer is not started, because each of its small batches would rewrite whole blocks for
+    // a few accounts. A checkpoint writes the blocks more efficiently, since most accounts have changed by
+    // then.
     let (accounts, _) = WriteBackTable::new(Arc::new(PackedTable::new(sled)));
     let accounts: Arc<dyn Table> = Arc::new(accounts);
     let (checkpointer, writer) = Checkpointer::new(Arc::clone(&accounts));

@@ -5,7 +5,7 @@ use std::path::Path;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use unanimo_coordinator::{Config, ConfigError, Parts, RunError, run_with};
-use unanimo_proto::transport::{Acceptor, Keepalive};
+use unanimo_transport::{Acceptor, Keepalive};
 
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;

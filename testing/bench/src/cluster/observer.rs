@@ -9,9 +9,9 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
-use unanimo_proto::transport::{BadAddress, Connector, TcpConnector};
 use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, get_status_reply};
+use unanimo_transport::{BadAddress, Connector, TcpConnector};
 
 use super::world::{Addresses, LOAD, Role, World};
 use crate::system::counters::{Counters, ResourceUsage};
@@ -53,7 +53,8 @@ pub(crate) enum ObserverError {
 }
 
 impl Observer {
-    /// Connects lazily to the processes at `addresses`. Coordinator nodes are reached through `connector`, and probes in plain text.
+    /// Connects lazily to the processes at `addresses`. Coordinator nodes are reached through `connector`,
+    /// and probes in plain text.
     pub(crate) fn new(addresses: &Addresses, connector: &dyn Connector) -> Result<Self, BadAddress> {
         let plain = TcpConnector::default();
         let coordinator = |address: &String| Ok(AdminClient::new(connector.channel(address)?));

@@ -10,7 +10,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::{IdError, ParticipantId};
-use unanimo_proto::transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
+use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::observer::{Observer, ObserverError};
 use super::world::{Addresses, CLUSTER, ClusterSettings, Role, Size, World, WorldError};
@@ -28,7 +28,8 @@ const OPENING_BALANCE: u64 = 1_000_000_000;
 const MIN_FDATASYNC_US: f64 = 5.0;
 /// Warm-up at the start of each slice, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(250);
-/// A slice (one measured interval of load) without any payment is repeated with twice the duration, until the duration reaches this limit.
+/// A slice (one measured interval of load) without any payment is repeated with twice the duration, until the
+/// duration reaches this limit.
 const MAX_SLICE: Duration = Duration::from_secs(60);
 /// Timeout of opening a bank's accounts, and of reading its totals.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -95,8 +96,8 @@ pub(crate) enum Problem {
     },
 }
 
-/// Starts a cluster, runs `experiment` on it, and audits the balances. When this returns or is dropped, all processes have ended and
-/// their data is removed.
+/// Starts a cluster, runs `experiment` on it, and audits the balances. When this returns or is dropped, all
+/// processes have ended and their data is removed.
 pub(crate) async fn with_testbed<T>(
     settings: &ClusterSettings,
     size: Size,
@@ -159,8 +160,9 @@ impl<'a> Testbed<'a> {
         })
     }
 
-    /// Measures payments for `duration`, and returns when every decision is delivered. If no payment begins or none ends in
-    /// that interval, for example because the disk stalls, the slice is repeated with twice the duration.
+    /// Measures payments for `duration`, and returns when every decision is delivered. If no payment begins
+    /// or none ends in that interval, for example because the disk stalls, the slice is repeated with twice
+    /// the duration.
     pub(crate) async fn slice(
         &mut self,
         mode: PaymentMode,
@@ -194,7 +196,8 @@ impl<'a> Testbed<'a> {
         self.committed += calls.committed.len() as u64;
     }
 
-    /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is unchanged.
+    /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is
+    /// unchanged.
     async fn audit_balances(&self) -> Result<(), Problem> {
         self.observer.wait_until_idle().await?;
         let (mut found, mut changes) = (0, Vec::new());

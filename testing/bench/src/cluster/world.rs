@@ -185,7 +185,8 @@ impl World {
         &self.addresses
     }
 
-    /// The folders with the certificates of the load generator and of an operator; `None` if the cluster runs without TLS.
+    /// The folders with the certificates of the load generator and of an operator; `None` if the cluster runs
+    /// without TLS.
     pub(crate) fn callers(&self) -> Option<[PathBuf; 2]> {
         let certificates = self.certificates.as_ref()?;
         Some([certificates.of(LOAD), certificates.of_operator()])

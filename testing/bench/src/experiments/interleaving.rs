@@ -1,4 +1,5 @@
-//! Measures two clusters alternately: a machine's speed changes within minutes, so only adjacent measurements are comparable.
+//! Measures two clusters alternately: a machine's speed changes within minutes, so only adjacent measurements
+//! are comparable.
 
 use serde::Serialize;
 
@@ -18,7 +19,8 @@ pub struct MembersTurn {
     pub ten: f64,
 }
 
-/// Alternates between a cluster whose transactions have two members and a cluster whose transactions have ten.
+/// Alternates between a cluster whose transactions have two members and a cluster whose transactions have
+/// ten.
 pub(crate) async fn measure_members(
     settings: &ClusterSettings,
     turns: Turns,

@@ -27,7 +27,8 @@ pub struct LeaderKills {
     pub kills: Vec<Kill>,
     /// Payments refused because of the kills, without any effect.
     pub refused: u64,
-    /// Throughput over time, for the chart: pairs of an interval's start, in seconds, and the payments a second in that interval.
+    /// Throughput over time, for the chart: pairs of an interval's start, in seconds, and the payments a
+    /// second in that interval.
     #[serde(skip)]
     pub rate: Vec<(f64, f64)>,
 }

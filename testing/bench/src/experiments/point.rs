@@ -1,4 +1,5 @@
-//! A point is one combination of load and cluster size. Its payment modes are measured alternately; a turn measures each mode once.
+//! A point is one combination of load and cluster size. Its payment modes are measured alternately; a turn
+//! measures each mode once.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! Counts the forced writes of a database server for each promise (Yes vote) of a bank, on an otherwise idle server.
+//! Counts the forced writes of a database server for each promise (Yes vote) of a bank, on an otherwise idle
+//! server.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::bank::{Change, MariaDbBank, PostgresBank};
 use crate::cluster::world::{CLUSTER, new_folder};
 use crate::databases::{AdapterSettings, DatabaseServer};
 
-/// The number of promises to make: high enough that the server's background writes, a few each second, add at most 1%.
+/// The number of promises to make: high enough that the server's background writes, a few each second, add at
+/// most 1%.
 const PROMISES: u32 = 500;
 /// Timeout for the backend of a closed connection to exit.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +39,8 @@ pub(crate) async fn count_promise_writes(settings: &ClusterSettings) -> Result<f
 
 async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     let (client, connection) = connect(url, NoTls).await?;
-    // The task's result is ignored, because connection errors also reach the client. The task ends when the client is dropped.
+    // The task's result is ignored, because connection errors also reach the client. The task ends when the
+    // client is dropped.
     tokio::spawn(connection);
     let mut options = ParticipantOptions::without_folder(
         CLUSTER.parse()?,
@@ -114,8 +117,8 @@ async fn prepare(
     }
 }
 
-/// The number of forced writes so far. The server may not report a connection's writes until the connection ends, so all other connections
-/// have to be closed first.
+/// The number of forced writes so far. The server may not report a connection's writes until the connection
+/// ends, so all other connections have to be closed first.
 async fn forced_writes(client: &Client) -> Result<i64, BoxError> {
     let others = "select count(*) from pg_stat_activity where backend_type = 'client backend' and pid <> pg_backend_pid()";
     let began = Instant::now();

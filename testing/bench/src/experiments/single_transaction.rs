@@ -7,7 +7,8 @@ use crate::figures::median;
 use crate::floor::{time_echo, time_fdatasync};
 use crate::{ClusterSettings, Floor, Pace, PaymentMode, Size, Turns};
 
-/// The latencies of one turn, in microseconds. They are measured within the same few seconds, so a slow machine affects both.
+/// The latencies of one turn, in microseconds. They are measured within the same few seconds, so a slow
+/// machine affects both.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SingleTransactionTurn {
     /// The hardware floor, measured directly before the transactions.

@@ -1,4 +1,5 @@
-//! Measures the overhead of TLS by alternating transactions between two clusters: one with TLS, and one in plain text.
+//! Measures the overhead of TLS by alternating transactions between two clusters: one with TLS, and one in
+//! plain text.
 
 use serde::Serialize;
 

@@ -24,10 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum PaymentMode {
-    /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not atomic.
+    /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not
+    /// atomic.
     Baseline,
-    /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE TRANSACTION`). Nothing
-    /// coordinates the banks. Requires banks that use a database.
+    /// One plain call to each bank, whose database prepares the change before it commits it (`PREPARE
+    /// TRANSACTION`). Nothing coordinates the banks. Requires banks that use a database.
     Prepared,
     /// A one-shot transaction, submitted with all operations.
     Unanimo,
@@ -173,7 +174,7 @@ impl From<&Decision> for PaymentResult {
 
 #[cfg(test)]
 mod tests {
-    use unanimo_proto::transport::{Connector as _, TcpConnector};
+    use unanimo_transport::{Connector as _, TcpConnector};
 
     use super::*;
 

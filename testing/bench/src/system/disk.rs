@@ -34,8 +34,8 @@ pub enum DataFolderError {
     },
 }
 
-/// Chooses the data folder: `named` if it is given, otherwise the system's temporary folder. If the temporary folder is in memory or
-/// unusable, falls back to the folder of this program.
+/// Chooses the data folder: `named` if it is given, otherwise the system's temporary folder. If the temporary
+/// folder is in memory or unusable, falls back to the folder of this program.
 pub fn folder_on_disk(named: Option<&Path>, executable: &Path) -> Result<PathBuf, DataFolderError> {
     if let Some(named) = named {
         return on_disk(named);
@@ -60,7 +60,8 @@ fn on_disk(folder: &Path) -> Result<PathBuf, DataFolderError> {
     }
 }
 
-/// The type of a folder's file system. The longest mount point that contains the folder wins, and among equal ones the last mount.
+/// The type of a folder's file system. The longest mount point that contains the folder wins, and among equal
+/// ones the last mount.
 fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
     let mount = |line: &'a str| {
         let mut fields = line.split(' ').skip(1);
@@ -76,9 +77,11 @@ fn kind_of<'a>(folder: &Path, mounts: &'a str) -> Option<&'a str> {
         .map(|(_, kind)| kind)
 }
 
-/// Bytes written so far to the block device that holds a folder. None if the system does not report them, as for overlay file systems.
+/// Bytes written so far to the block device that holds a folder. None if the system does not report them, as
+/// for overlay file systems.
 ///
-/// The `write_bytes` counter of a process is unsuitable: it counts whole folios of the page cache, which can be megabytes in size.
+/// The `write_bytes` counter of a process is unsuitable: it counts whole folios of the page cache, which can
+/// be megabytes in size.
 pub(crate) fn written_bytes(folder: &Path) -> Option<u64> {
     let device = fs::metadata(folder).ok()?.dev();
     // Linux's encoding of device numbers.

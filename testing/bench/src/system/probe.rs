@@ -1,4 +1,5 @@
-//! Reports a process's forced writes to the benchmark, and answers the empty calls with which the benchmark measures call latency.
+//! Reports a process's forced writes to the benchmark, and answers the empty calls with which the benchmark
+//! measures call latency.
 
 use tonic::{Request, Response, Status};
 

@@ -9,8 +9,9 @@ use unanimo_table::{Batch, Entry, Table, TableError};
 
 /// Counter of the forced writes of disks and tables. Clones share their state.
 ///
-/// A table's checkpoint counts as one forced write, which is what it costs in [`SledTable`](unanimo_table::SledTable). The syncs that
-/// creating a file needs are counted for disks, but not for tables.
+/// A table's checkpoint counts as one forced write, which is what it costs in
+/// [`SledTable`](unanimo_table::SledTable). The syncs that creating a file needs are counted for disks, but
+/// not for tables.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Syncs {
     count: Arc<AtomicU64>,

@@ -37,14 +37,15 @@ impl Usage {
         })
     }
 
-    /// The usage of a database server with all its processes. They share most of their memory, so only the memory of the largest process
-    /// counts.
+    /// The usage of a database server with all its processes. They share most of their memory, so only the
+    /// memory of the largest process counts.
     pub(crate) fn of_server(process: u32) -> Result<Self, UsageError> {
         let children = children_of(process).map_err(|error| UsageError {
             file: "/proc".to_owned(),
             problem: error.to_string(),
         })?;
-        // Reads the children first: if one exits before it is read, its CPU time is in the server's counters, which are read afterwards.
+        // Reads the children first: if one exits before it is read, its CPU time is in the server's counters,
+        // which are read afterwards.
         let children: Vec<Self> = children
             .into_iter()
             .filter_map(|child| Self::of(child).ok())
@@ -70,8 +71,9 @@ fn read<T>(process: u32, name: &str, parse: fn(&str) -> Option<T>) -> Result<T, 
     parse(&text).ok_or_else(|| failed(format!("unexpected content {text:?}")))
 }
 
-/// Parses two CPU times (user plus system) from `/proc/PID/stat`: the process's own, and that of its exited children. These fields follow
-/// the program's name, which is in parentheses and may itself contain spaces and parentheses.
+/// Parses two CPU times (user plus system) from `/proc/PID/stat`: the process's own, and that of its exited
+/// children. These fields follow the program's name, which is in parentheses and may itself contain spaces
+/// and parentheses.
 fn cpu_ticks(stat: &str) -> Option<[u64; 2]> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);

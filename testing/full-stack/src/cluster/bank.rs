@@ -1,6 +1,6 @@
-//! The service of each participant: accounts in a table that loses unsynced changes in a crash. Unlike the reference bank
-//! (`bank-transfer`), it lets the seed choose its pauses and whether it uses group commit. It also records each time it applies a change,
-//! so that the run detects duplicates.
+//! The service of each participant: accounts in a table that loses unsynced changes in a crash. Unlike the
+//! reference bank (`bank-transfer`), it lets the seed choose its pauses and whether it uses group commit. It
+//! also records each time it applies a change, so that the run detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,8 +82,8 @@ impl AccountStore {
         Ok(mark.is_some())
     }
 
-    /// Applies changes, and appends them to the transaction's record, so that a duplicate is visible. Returns the accounts with
-    /// a negative balance.
+    /// Applies changes, and appends them to the transaction's record, so that a duplicate is visible. Returns
+    /// the accounts with a negative balance.
     pub(crate) fn apply(
         &self,
         transaction: TransactionId,
@@ -122,7 +122,8 @@ impl AccountStore {
         Ok(balances)
     }
 
-    /// Every applied transaction, with one entry for each time it was applied. Includes the record of the opening balances.
+    /// Every applied transaction, with one entry for each time it was applied. Includes the record of the
+    /// opening balances.
     pub(crate) fn applied(&self) -> Result<BTreeMap<TransactionId, Vec<Changes>>, TableError> {
         let marks = self
             .table
@@ -136,7 +137,8 @@ impl AccountStore {
     }
 }
 
-/// The bank during one run of a participant's process: the persistent data, and the holds of prepared branches.
+/// The bank during one run of a participant's process: the persistent data, and the holds of prepared
+/// branches.
 #[derive(Clone)]
 pub(crate) struct Bank {
     name: Arc<str>,
@@ -154,7 +156,8 @@ struct BankState {
     holds: BTreeMap<TransactionId, Changes>,
     /// Branches that recovery has restored. Their Prepared records are therefore durable.
     promised: BTreeSet<TransactionId>,
-    /// Applied changes without a checkpoint. A crash may lose them, so the amounts that they credit cannot be spent yet.
+    /// Applied changes without a checkpoint. A crash may lose them, so the amounts that they credit cannot be
+    /// spent yet.
     unsynced: BTreeMap<TransactionId, Changes>,
     rng: SeededRng,
 }
@@ -320,8 +323,9 @@ impl ResourceManager for Bank {
     async fn abort(&self, transaction: TransactionId, _: Option<Bytes>) -> Result<(), ResourceError> {
         let promised = self.lock().promised.contains(&transaction);
         if promised {
-            // Only a decision may release a branch with a durable Prepared record (R3). The bank knows of that record only for restored
-            // branches, so it checks only those: a new branch may also be released because its deadline has passed.
+            // Only a decision may release a branch with a durable Prepared record (R3). The bank knows of
+            // that record only for restored branches, so it checks only those: a new branch may also be
+            // released because its deadline has passed.
             self.decided.check_received(&self.name, transaction, false);
         }
         self.simulate_work().await;

@@ -1,6 +1,6 @@
-//! Writes a run in the format of the fault tests' checkers: the history of requests, and the evidence at the end. The format is that of
-//! `history` and `evidence` in `jepsen-style-tests`, on which this crate cannot depend, because the two are built with different
-//! configurations of tokio.
+//! Writes a run in the format of the fault tests' checkers: the history of requests, and the evidence at the
+//! end. The format is that of `history` and `evidence` in `jepsen-style-tests`, on which this crate cannot
+//! depend, because the two are built with different configurations of tokio.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +40,8 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Records the invocation of a request. Each request gets its own logical `process` number in the history.
+    /// Records the invocation of a request. Each request gets its own logical `process` number in the
+    /// history.
     pub(crate) fn invoke(
         &self,
         at: Duration,
@@ -75,8 +76,8 @@ impl History {
         lines.push(line);
     }
 
-    /// Writes the events, one per line. The file is renamed into place, so that a seed that crashes leaves no history: readers take a
-    /// missing file as the sign of a crash.
+    /// Writes the events, one per line. The file is renamed into place, so that a seed that crashes leaves no
+    /// history: readers take a missing file as the sign of a crash.
     pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
         let lines = self.lock();
         let text: Vec<String> = lines.iter().map(|line| format!("{line}\n")).collect();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use unanimo_client::{AnswerWhen, Client, ClientOptions, SubmitError};
 use unanimo_core::{Decision, Operation, ParticipantId, TransactionId};
 use unanimo_proto::ErrorReason;
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 use super::bank::Changes;
 use super::history::Answer;
@@ -46,8 +46,8 @@ pub(crate) struct Initiator {
 pub(super) type Branches = BTreeMap<ParticipantId, Changes>;
 
 impl Initiator {
-    /// Submits transactions until the faults are over, then retries most of those with an unknown outcome, and submits new transactions
-    /// until one commits.
+    /// Submits transactions until the faults are over, then retries most of those with an unknown outcome,
+    /// and submits new transactions until one commits.
     pub(crate) async fn work(self) -> Result<(), Box<dyn Error>> {
         let mut rng = SeededRng::new(self.plan.seed, &self.name);
         let mut hosts = self.plan.coordinator_hosts();
@@ -75,9 +75,9 @@ impl Initiator {
         Ok(())
     }
 
-    /// Submits new transactions until one commits, because a cluster that finishes all earlier transactions may still be unable to commit a
-    /// new one. Some attempts may abort, because an account may lack funds and the voting timeout may be short, but each attempt needs an
-    /// outcome.
+    /// Submits new transactions until one commits, because a cluster that finishes all earlier transactions
+    /// may still be unable to commit a new one. Some attempts may abort, because an account may lack funds
+    /// and the voting timeout may be short, but each attempt needs an outcome.
     async fn commit_new_transaction(&self, client: &Client, rng: &mut SeededRng) {
         let until = self.notes.now() + TIMEOUT_AFTER_HEALING;
         loop {
@@ -135,7 +135,8 @@ impl Initiator {
         }
     }
 
-    /// Generates a transfer between two or three accounts at different participants, sometimes with an additional read-only branch.
+    /// Generates a transfer between two or three accounts at different participants, sometimes with an
+    /// additional read-only branch.
     fn generate_transaction(&self, rng: &mut SeededRng) -> (TransactionId, Branches) {
         let random = u128::from(rng.number()) << 64 | u128::from(rng.number());
         let transaction = TransactionId::new(HostClock::default().now(), random);
@@ -192,7 +193,8 @@ impl Initiator {
         if one.is_outcome() { one } else { other }
     }
 
-    /// Submits a different request under the id of a committed transaction. The request must have no effect (R12).
+    /// Submits a different request under the id of a committed transaction. The request must have no effect
+    /// (R12).
     async fn submit_conflicting(&self, client: &Client, transaction: TransactionId, rng: &mut SeededRng) {
         let (_, other) = self.generate_transaction(rng);
         let answer = call(client, &self.ledger, transaction, &other, Duration::from_secs(3)).await;

@@ -1,7 +1,7 @@
 //! Transfers as interactive transactions, through a proxy that repeats calls.
 //!
-//! The application splits each bank's change into several operations and calls, so that a call that joins twice, or a branch that has lost
-//! a call, leaves a wrong balance.
+//! The application splits each bank's change into several operations and calls, so that a call that joins
+//! twice, or a branch that has lost a call, leaves a wrong balance.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -13,7 +13,7 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::transport::Channel;
 use tower::{ServiceExt as _, service_fn};
 use unanimo_client::{Client, CommitError, InteractiveTransaction};
-use unanimo_proto::transport::Connector as _;
+use unanimo_transport::Connector as _;
 
 use super::bank::Changes;
 use super::history::Answer;

@@ -1,4 +1,5 @@
-//! The requests of initiators and the outcomes that they received. The final checks compare the state of a run with this ledger.
+//! The requests of initiators and the outcomes that they received. The final checks compare the state of a
+//! run with this ledger.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

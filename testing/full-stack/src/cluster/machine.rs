@@ -175,8 +175,8 @@ impl Machine {
         }
     }
 
-    /// Stops all writes to the disks. Called before the simulated process is dropped; otherwise its destructors would write, which a killed
-    /// process cannot do.
+    /// Stops all writes to the disks. Called before the simulated process is dropped; otherwise its
+    /// destructors would write, which a killed process cannot do.
     pub(crate) fn stop_disks(&self) {
         for disk in self.disks() {
             disk.power_off_at_operation(0);

@@ -1,4 +1,5 @@
-//! The processes of a run: real coordinators and participants on simulated machines, and the initiators with their history.
+//! The processes of a run: real coordinators and participants on simulated machines, and the initiators with
+//! their history.
 
 pub(crate) mod bank;
 pub(crate) mod history;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use unanimo_proto::transport::Connector;
 use unanimo_proto::v1::{GetStatusRequest, admin_client::AdminClient};
+use unanimo_transport::Connector;
 
 use super::hosts::CLUSTER;
 use crate::environment::network::{SimulatedConnector, address};

@@ -16,10 +16,12 @@ use unanimo_participant::{Bytes, Enlistment, JoinError, JoinLayer, Participant};
 
 use crate::notes::Notes;
 
-/// The header with the operations of a call, one in each value. A call has no body, so that a proxy can copy it.
+/// The header with the operations of a call, one in each value. A call has no body, so that a proxy can copy
+/// it.
 pub(crate) const OPERATION: &str = "operation";
 
-/// One in this many calls is shed. The application then makes the call again, while a copy of the first one may still arrive.
+/// One in this many calls is shed. The application then makes the call again, while a copy of the first one
+/// may still arrive.
 const SHED_EVERY: u64 = 10;
 
 /// The routes that a participant serves besides its own.

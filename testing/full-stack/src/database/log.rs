@@ -1,4 +1,5 @@
-//! Evidence of a database's promises and their ends, as the journal of a data folder. So one set of checks reads both kinds of participant.
+//! Evidence of a database's promises and their ends, as the journal of a data folder. So one set of checks
+//! reads both kinds of participant.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ pub(super) struct EvidenceLog {
     disk: WatchedDisk,
     journal: Journal,
     writer: Writer,
-    /// Tombstones belong to processes, so a late Prepare at another one may promise an aborted transaction again. The log omits that
-    /// promise and its rollback.
+    /// Tombstones belong to processes, so a late Prepare at another one may promise an aborted transaction
+    /// again. The log omits that promise and its rollback.
     rolled_back: BTreeSet<TransactionId>,
 }
 

@@ -1,4 +1,5 @@
-//! The connections of one process to the [`Database`]: a bank, and the journal that it shares with the other processes.
+//! The connections of one process to the [`Database`]: a bank, and the journal that it shares with the other
+//! processes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -59,7 +60,8 @@ impl Session {
         tokio::time::sleep(Duration::from_micros(delay)).await;
     }
 
-    /// Runs a statement at the server. The process may die before the request arrives, or before the reply does.
+    /// Runs a statement at the server. The process may die before the request arrives, or before the reply
+    /// does.
     fn exchange<'a, T: Send + 'a>(
         &'a self,
         statement: impl FnOnce(&mut Server) -> Result<T, ResourceError> + Send + 'a,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use unanimo_core::Timestamp;
-use unanimo_proto::transport::Clock;
+use unanimo_transport::Clock;
 
 /// Start of every run: the first of January 2026.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_767_225_600);

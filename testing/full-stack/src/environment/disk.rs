@@ -1,5 +1,5 @@
-//! A simulated disk with checks: it tracks which transactions are durable, keeps deleted files, and reports processes that
-//! continue after an error.
+//! A simulated disk with checks: it tracks which transactions are durable, keeps deleted files, and reports
+//! processes that continue after an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,7 +57,8 @@ impl WatchedDisk {
         }
     }
 
-    /// A copy of this disk that also has the deleted files whose names sort before those of all current files.
+    /// A copy of this disk that also has the deleted files whose names sort before those of all current
+    /// files.
     pub(crate) fn with_deleted_files(&self) -> SimulatedDisk {
         let whole = SimulatedDisk::new();
         let present = self.disk.list().unwrap_or_default();
@@ -95,7 +96,8 @@ impl WatchedDisk {
         match &result {
             Ok(_) => self.failure.check_untouched(what),
             Err(error) if error.raw_os_error() == Some(SimulatedDisk::EIO) => self.failure.record_error(),
-            // Other errors are not injected storage failures: the power is off, or a file is missing or already exists.
+            // Other errors are not injected storage failures: the power is off, or a file is missing or
+            // already exists.
             Err(_) => {}
         }
         result

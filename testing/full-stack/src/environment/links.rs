@@ -49,7 +49,8 @@ impl Links {
         }
     }
 
-    /// Applies the worst active fault of a link. The network supports one fault per link, so this first removes the previous fault.
+    /// Applies the worst active fault of a link. The network supports one fault per link, so this first
+    /// removes the previous fault.
     fn apply_worst_fault(&mut self, sim: &Sim<'_>, pair: &(String, String)) {
         let wanted = self.wanted.get(pair).and_then(worst_fault);
         let applied = self.applied.get(pair).copied();

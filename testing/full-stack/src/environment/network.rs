@@ -11,7 +11,7 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
 use unanimo_core::ParticipantId;
-use unanimo_proto::transport::{BadAddress, Connector, Keepalive};
+use unanimo_transport::{BadAddress, Connector, Keepalive};
 
 /// The port of every host.
 pub(crate) const PORT: u16 = 7101;

@@ -1,9 +1,11 @@
 //! Replaces the clocks of this process by simulated time during a run.
 //!
-//! Unanimo's code receives its clocks as parameters, but some libraries read the time themselves: h2 forgets reset streams after a second,
-//! and answers late frames differently afterwards; hyper writes the time into the `date` header. With real time, their behaviour would
-//! depend on the speed of the machine. Both libraries read the C library's clock through the standard library, so this module replaces
-//! `clock_gettime`. All other code in the process gets simulated time too, which is intended: no part of a run may depend on real time.
+//! Unanimo's code receives its clocks as parameters, but some libraries read the time themselves: h2 forgets
+//! reset streams after a second, and answers late frames differently afterwards; hyper writes the time into
+//! the `date` header. With real time, their behaviour would depend on the speed of the machine. Both
+//! libraries read the C library's clock through the standard library, so this module replaces
+//! `clock_gettime`. All other code in the process gets simulated time too, which is intended: no part of a
+//! run may depend on real time.
 //!
 //! Timeouts of system calls are unaffected: the kernel uses its own clock.
 #![allow(unsafe_code)] // Replacing `clock_gettime`, and making its system call, both need unsafe code.
@@ -18,7 +20,8 @@ const REAL: u64 = u64::MAX;
 
 /// Simulated nanoseconds since the start of the run.
 static ELAPSED: AtomicU64 = AtomicU64::new(REAL);
-/// The real monotonic time at the start of the run. Simulated time is added to it, so that the monotonic clock never goes backwards.
+/// The real monotonic time at the start of the run. Simulated time is added to it, so that the monotonic
+/// clock never goes backwards.
 static BEGAN: AtomicU64 = AtomicU64::new(0);
 
 /// Switches the clocks to simulated time.
@@ -47,7 +50,8 @@ fn nanoseconds(time: Duration) -> u64 {
 }
 
 fn read_kernel_clock(clock: libc::clockid_t, time: *mut libc::timespec) -> libc::c_int {
-    // SAFETY: the system call writes one `timespec`, and every caller passes on a pointer to one that it owns.
+    // SAFETY: the system call writes one `timespec`, and every caller passes on a pointer to one that it
+    // owns.
     unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as libc::c_int }
 }
 

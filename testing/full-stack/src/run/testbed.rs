@@ -1,4 +1,5 @@
-//! The simulated machines and their network. Injects faults, ends each one on schedule, and restarts machines as a supervisor would.
+//! The simulated machines and their network. Injects faults, ends each one on schedule, and restarts machines
+//! as a supervisor would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ use crate::plan::{Fault, Plan};
 
 /// Delay before a supervisor restarts a process that exited.
 const RESTART_DELAY: Duration = Duration::from_millis(300);
-/// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace periods: 250 ms for its
-/// transactions and 250 ms for its connections.
+/// Time limit for a process to exit after a storage failure (R10), far more than a failed node's grace
+/// periods: 250 ms for its transactions and 250 ms for its connections.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(11);
 /// The simulator fails a run whose simulated time exceeds twice this duration.
 const MAX_DURATION: Duration = Duration::from_secs(300);
@@ -280,7 +281,8 @@ impl Testbed {
 
     fn lose_power(&mut self, name: &str, duration: Duration) {
         self.note_statistics(&self.machines[name]);
-        // Isolates the machine first, because its peers must not see its connections close: a machine without power sends nothing.
+        // Isolates the machine first, because its peers must not see its connections close: a machine without
+        // power sends nothing.
         let number = self.next_number;
         self.next_number += 1;
         self.isolate(number, name);

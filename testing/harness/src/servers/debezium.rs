@@ -12,8 +12,9 @@ const CONNECTOR: Artifact = ["io.debezium", "debezium-connector-postgres", "3.7.
 
 const JSON: &str = "org.apache.kafka.connect.json.JsonConverter";
 
-/// A standalone worker with one connector, which keeps its offsets in the worker's folder. Its REST interface listens on the loopback
-/// interface. Its settings are the worker's properties, such as `("offset.flush.interval.ms", "1000")`.
+/// A standalone worker with one connector, which keeps its offsets in the worker's folder. Its REST interface
+/// listens on the loopback interface. Its settings are the worker's properties, such as
+/// `("offset.flush.interval.ms", "1000")`.
 pub type DebeziumServer = Server<KafkaConnect>;
 
 /// The product Kafka Connect. Holds the path of the folder with Kafka's jars.
@@ -40,8 +41,9 @@ impl Product for KafkaConnect {
 }
 
 impl DebeziumServer {
-    /// Creates a worker for this broker in this folder, which must not exist, and starts it. `connector` is the text of the connector's
-    /// file of properties. The connector starts after this call has returned, and reports its errors in the [log](Server::log).
+    /// Creates a worker for this broker in this folder, which must not exist, and starts it. `connector` is
+    /// the text of the connector's file of properties. The connector starts after this call has returned, and
+    /// reports its errors in the [log](Server::log).
     pub fn start(
         folder: &Path,
         broker: &KafkaBroker,

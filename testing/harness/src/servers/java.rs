@@ -11,7 +11,8 @@ use crate::ServerError;
 
 const COPY_JARS: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
 
-/// Options that save processor time in a short life: one garbage collector thread, and only the quick compiler.
+/// Options that save processor time in a short life: one garbage collector thread, and only the quick
+/// compiler.
 const OPTIONS: [&str; 5] = [
     "-Xmx512m",
     "-XX:+UseSerialGC",
@@ -23,8 +24,8 @@ const OPTIONS: [&str; 5] = [
 /// An artifact of Maven: its group, name and version.
 pub(crate) type Artifact = [&'static str; 3];
 
-/// A folder with the jars of these artifacts and of their dependencies. The first call fetches them into `~/.cache/unanimo`, and later
-/// calls reuse them.
+/// A folder with the jars of these artifacts and of their dependencies. The first call fetches them into
+/// `~/.cache/unanimo`, and later calls reuse them.
 pub(crate) fn jars_of(artifacts: &[Artifact]) -> Result<PathBuf, ServerError> {
     find_program("java", "default-jre-headless", Path::is_file)?;
     let maven = find_program("mvn", "maven", Path::is_file)?;
@@ -50,7 +51,8 @@ pub(crate) fn jars_of(artifacts: &[Artifact]) -> Result<PathBuf, ServerError> {
     Ok(system(format!("fetch {}", names.join(", ")), installed)?.join("jars"))
 }
 
-/// The command that runs a main class of these jars. It logs at this level of slf4j-simple, which has to be among them.
+/// The command that runs a main class of these jars. It logs at this level of slf4j-simple, which has to be
+/// among them.
 pub(crate) fn java(jars: &Path, log_level: &str, class: &str) -> Command {
     let mut command = Command::new("java");
     command.args(OPTIONS).arg("-cp").arg(jars.join("*"));

@@ -24,7 +24,8 @@ const CONFIGURATION: &str = "server.properties";
 const PLAINTEXT: u16 = 0;
 const CONTROLLER: u16 = 1;
 
-/// What the quick start's `server.properties` changes of the broker's defaults, apart from addresses and folders.
+/// What the quick start's `server.properties` changes of the broker's defaults, apart from addresses and
+/// folders.
 const QUICK_START: [(&str, &str); 8] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -42,11 +43,13 @@ const SMALL_MACHINE: [(&str, &str); 2] = [
     ("initial.broker.registration.timeout.ms", "600000"),
 ];
 
-/// One node that is both broker and KRaft controller, as in Kafka's quick start. It listens on the loopback interface, and accepts every
-/// client at its [`address`](Server::address). Its settings are the broker's properties, such as `("num.partitions", "4")`.
+/// One node that is both broker and KRaft controller, as in Kafka's quick start. It listens on the loopback
+/// interface, and accepts every client at its [`address`](Server::address). Its settings are the broker's
+/// properties, such as `("num.partitions", "4")`.
 ///
-/// A start takes about four CPU seconds. After a kill, it also waits until the killed broker's session has expired, which takes
-/// `broker.session.timeout.ms`, 9 s by default. A lower value needs a lower `broker.heartbeat.interval.ms`, too.
+/// A start takes about four CPU seconds. After a kill, it also waits until the killed broker's session has
+/// expired, which takes `broker.session.timeout.ms`, 9 s by default. A lower value needs a lower
+/// `broker.heartbeat.interval.ms`, too.
 pub type KafkaBroker = Server<ApacheKafka>;
 
 /// The product Apache Kafka.
@@ -60,9 +63,10 @@ pub struct ApacheKafka {
 
 /// The security protocol of a further listener.
 ///
-/// With SASL it accepts [`KafkaBroker::USER`] with [`KafkaBroker::PASSWORD`] by PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512, and every unsigned
-/// token by OAUTHBEARER. With TLS it is `localhost`, and the broker's folder has the files of [`make_certificates`]. The property
-/// `ssl.client.auth`, or `listener.name.sasl_ssl.ssl.client.auth` with SASL, makes it ask for a client certificate.
+/// With SASL it accepts [`KafkaBroker::USER`] with [`KafkaBroker::PASSWORD`] by PLAIN, SCRAM-SHA-256 and
+/// SCRAM-SHA-512, and every unsigned token by OAUTHBEARER. With TLS it is `localhost`, and the broker's
+/// folder has the files of [`make_certificates`]. The property `ssl.client.auth`, or
+/// `listener.name.sasl_ssl.ssl.client.auth` with SASL, makes it ask for a client certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KafkaListener {
     /// SASL in plain text.
@@ -115,7 +119,8 @@ impl KafkaBroker {
     /// The password of that user.
     pub const PASSWORD: &'static str = "open-sesame";
 
-    /// Creates a broker in this folder, which must not exist, and starts it. The first call on a machine fetches the jars with Maven.
+    /// Creates a broker in this folder, which must not exist, and starts it. The first call on a machine
+    /// fetches the jars with Maven.
     pub fn start(folder: &Path, properties: &[(&str, &str)]) -> Result<Self, ServerError> {
         let mut server = Self::create(folder, properties)?;
         server.restart()?;
@@ -141,7 +146,8 @@ impl KafkaBroker {
         Ok(server)
     }
 
-    /// Starts a further broker of this node's cluster, in a folder that must not exist. This node has the id 1.
+    /// Starts a further broker of this node's cluster, in a folder that must not exist. This node has the
+    /// id 1.
     pub fn start_peer(&self, folder: &Path, id: u16) -> Result<Self, ServerError> {
         let mut peer = Self::create(
             folder,
@@ -184,8 +190,9 @@ impl KafkaBroker {
         format!("{host}:{}", self.ports().port(listener.port_index()))
     }
 
-    /// Runs one of Kafka's command-line tools against this broker, and returns its standard output. `class` is its main class, such as
-    /// `org.apache.kafka.tools.TopicCommand` for `kafka-topics.sh`. Each call takes about two CPU seconds.
+    /// Runs one of Kafka's command-line tools against this broker, and returns its standard output. `class`
+    /// is its main class, such as `org.apache.kafka.tools.TopicCommand` for `kafka-topics.sh`. Each call
+    /// takes about two CPU seconds.
     pub fn run_tool(&self, class: &str, arguments: &[&str]) -> Result<String, ServerError> {
         let mut command = java(&self.product.jars, "warn", class);
         command
@@ -232,7 +239,8 @@ impl KafkaBroker {
         )]);
     }
 
-    /// Writes the listeners and then the settings, so that a setting such as `advertised.listeners` overrides them.
+    /// Writes the listeners and then the settings, so that a setting such as `advertised.listeners` overrides
+    /// them.
     fn write_configuration(&self) -> Result<(), ServerError> {
         let ports = self.ports();
         let mut bound = format!(
@@ -258,7 +266,8 @@ impl KafkaBroker {
     }
 
     fn cluster_id(&self) -> String {
-        // A cluster id is any 16 bytes in Base64. No two brokers that exist at the same time have the same port.
+        // A cluster id is any 16 bytes in Base64. No two brokers that exist at the same time have the same
+        // port.
         let own = || format!("unanimo-cluster-{:05}A", self.port());
         self.product.joins.clone().unwrap_or_else(own)
     }

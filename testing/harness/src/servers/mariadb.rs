@@ -1,7 +1,7 @@
 //! A private MariaDB or MySQL server, from the installed programs.
 //!
-//! One suite of tests runs on both: [`MariaDbServer::start`] takes whichever comes first in `PATH`, and Debian's MariaDB if neither is
-//! there.
+//! One suite of tests runs on both: [`MariaDbServer::start`] takes whichever comes first in `PATH`, and
+//! Debian's MariaDB if neither is there.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -15,7 +15,8 @@ use super::server::{Product, Server, find_program, run, system};
 use super::template;
 use crate::ServerError;
 
-/// The path prefixes of [`SYSTEM_TABLES`] in an installation: the first for MariaDB 11 and later, the second for older versions.
+/// The path prefixes of [`SYSTEM_TABLES`] in an installation: the first for MariaDB 11 and later, the second
+/// for older versions.
 const PREFIXES: [&str; 2] = ["share/mariadb/mariadb_", "share/mysql/mysql_"];
 
 /// The files with the statements that create the system tables, from the server's package.
@@ -31,7 +32,8 @@ const BEGIN: &str = "create database mysql;\nuse mysql;\nset @auth_root_socket=n
 /// The last bootstrap statement.
 const END: &str = "create database main;\n";
 
-/// The statements that complete a new MySQL server. It has only `root@localhost`, which matches no address without name resolution.
+/// The statements that complete a new MySQL server. It has only `root@localhost`, which matches no address
+/// without name resolution.
 const MYSQL_SETUP: &str = "create user root@'127.0.0.1';
 grant all on *.* to root@'127.0.0.1' with grant option;
 create database main;
@@ -86,7 +88,8 @@ impl Flavor {
     }
 }
 
-/// A server with the empty database `main`. It listens on the loopback interface, where `root` has no password.
+/// A server with the empty database `main`. It listens on the loopback interface, where `root` has no
+/// password.
 pub type MariaDbServer = Server<MariaDb>;
 
 /// The product MariaDB or MySQL.
@@ -117,8 +120,8 @@ impl Product for MariaDb {
 }
 
 impl MariaDbServer {
-    /// Creates a server of the flavor [under test](Flavor::under_test) in this folder, which must not exist, and starts it. Blocks for a
-    /// few seconds.
+    /// Creates a server of the flavor [under test](Flavor::under_test) in this folder, which must not exist,
+    /// and starts it. Blocks for a few seconds.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         Self::start_as(Flavor::under_test(), folder, settings)
     }
@@ -138,8 +141,9 @@ impl MariaDbServer {
         Ok(server)
     }
 
-    /// Starts a server that writes its log only at commits, so that a kill loses all other changes. Its folder is a new one in `parent`,
-    /// which must not be in `/dev/shm`: there MariaDB maps its log into memory, and a kill loses nothing.
+    /// Starts a server that writes its log only at commits, so that a kill loses all other changes. Its
+    /// folder is a new one in `parent`, which must not be in `/dev/shm`: there MariaDB maps its log into
+    /// memory, and a kill loses nothing.
     pub fn start_without_background_flush(parent: &Path, name: &str) -> Result<Self, ServerError> {
         // Each update of persistent statistics is a commit.
         let mut settings = vec![
@@ -171,7 +175,8 @@ impl MariaDbServer {
             command.arg("--user=root");
         }
         command.arg(format!("--datadir={}", self.data().display()));
-        // A separate folder, because a starting server would delete other servers' temporary tables in a shared one.
+        // A separate folder, because a starting server would delete other servers' temporary tables in a
+        // shared one.
         command.arg(format!("--tmpdir={}", self.temporary().display()));
         // Small, because each new server writes the whole log file.
         command.arg(self.option("innodb-log-file-size", "16M"));
@@ -186,7 +191,8 @@ impl MariaDbServer {
         command
     }
 
-    /// A setting as an option of the command line. The size of the log may be given by MariaDB's name for both flavors.
+    /// A setting as an option of the command line. The size of the log may be given by MariaDB's name for
+    /// both flavors.
     fn option(&self, name: &str, value: &str) -> String {
         match (self.flavor(), name) {
             (Flavor::MySql, "innodb-log-file-size") => format!("--innodb-redo-log-capacity={value}"),

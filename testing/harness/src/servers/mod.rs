@@ -1,4 +1,5 @@
-//! Private servers for tests and examples: databases, brokers and Prometheus, each with a folder and a port of its own.
+//! Private servers for tests and examples: databases, brokers and Prometheus, each with a folder and a port
+//! of its own.
 
 pub(crate) mod debezium;
 mod java;

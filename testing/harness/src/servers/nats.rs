@@ -7,8 +7,8 @@ use std::process::Command;
 use super::server::{Product, Server, find_program, system};
 use crate::ServerError;
 
-/// A server with JetStream. It listens on the loopback interface, and accepts every client. Its settings are lines of its configuration
-/// file, such as `("max_payload", "1000")`.
+/// A server with JetStream. It listens on the loopback interface, and accepts every client. Its settings are
+/// lines of its configuration file, such as `("max_payload", "1000")`.
 pub type NatsServer = Server<Nats>;
 
 /// The product NATS. Holds the path of the server's executable.

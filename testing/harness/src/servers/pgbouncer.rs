@@ -9,8 +9,8 @@ use nix::unistd::Uid;
 use super::server::{Product, Server, find_program, system};
 use crate::ServerError;
 
-/// A pooler in front of one PostgreSQL server. It listens on the loopback interface, accepts every client, and gives each transaction
-/// another session than the one before.
+/// A pooler in front of one PostgreSQL server. It listens on the loopback interface, accepts every client,
+/// and gives each transaction another session than the one before.
 pub type PgBouncerServer = Server<PgBouncer>;
 
 /// The product PgBouncer.
@@ -46,7 +46,8 @@ impl Product for PgBouncer {
 }
 
 impl PgBouncerServer {
-    /// Creates a pooler in this folder, which must not exist, and starts it. `target` has the server's `port` and the `user` of all sessions.
+    /// Creates a pooler in this folder, which must not exist, and starts it. `target` has the server's `port`
+    /// and the `user` of all sessions.
     pub fn start(folder: &Path, target: &str, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let product = PgBouncer {
             program: find_program(PgBouncer::PROGRAM, "pgbouncer", Path::is_file)?,

@@ -17,7 +17,8 @@ use crate::{ServerError, make_certificates};
 /// Debian's installation folder, with a subfolder for each version.
 const DEBIAN: &str = "/usr/lib/postgresql";
 
-/// A server with an empty database cluster. It listens on the loopback interface and trusts every user of this machine.
+/// A server with an empty database cluster. It listens on the loopback interface and trusts every user of
+/// this machine.
 pub type PostgresServer = Server<Postgres>;
 
 /// PostgreSQL, with the folder of its programs and the user that runs them.
@@ -52,18 +53,20 @@ impl Product for Postgres {
         if !server.data().join("postmaster.pid").exists() {
             return Ok(());
         }
-        // Like a normal start, `--check` (PostgreSQL 15 and later) frees the previous server's shared memory. It skips recovery.
+        // Like a normal start, `--check` (PostgreSQL 15 and later) frees the previous server's shared memory.
+        // It skips recovery.
         let mut check = server.command(Self::PROGRAM);
         run(Self::PROGRAM, check.args(["--check", "-D"]).arg(server.data()))
     }
 }
 
 impl PostgresServer {
-    /// Creates a database cluster in this folder, which must not exist, and starts it. Blocks for a second or two. Under `./test` the
-    /// cluster is a copy of a template, so all servers have the same system identifier.
+    /// Creates a database cluster in this folder, which must not exist, and starts it. Blocks for a second or
+    /// two. Under `./test` the cluster is a copy of a template, so all servers have the same system
+    /// identifier.
     ///
-    /// The server never runs as root. If this process runs as root, the call grants other users search permission on the parent folder and
-    /// on enclosing temporary folders.
+    /// The server never runs as root. If this process runs as root, the call grants other users search
+    /// permission on the parent folder and on enclosing temporary folders.
     pub fn start(folder: &Path, settings: &[(&str, &str)]) -> Result<Self, ServerError> {
         let mut server = Self::create(folder, settings)?;
         let mut create = server.command("initdb");
@@ -81,8 +84,8 @@ impl PostgresServer {
         Ok(server)
     }
 
-    /// Copies this server, and starts the copy as its asynchronous standby, with the same settings. `select pg_promote()` makes it a
-    /// primary.
+    /// Copies this server, and starts the copy as its asynchronous standby, with the same settings. `select
+    /// pg_promote()` makes it a primary.
     pub fn start_standby(&self, folder: &Path) -> Result<Self, ServerError> {
         let settings = self.settings().iter();
         let settings: Vec<_> = settings.map(|(name, value)| (&**name, &**value)).collect();
@@ -128,7 +131,8 @@ impl PostgresServer {
         format!("postgres://postgres@{}/{database}", self.address())
     }
 
-    /// Makes [certificates](make_certificates) in the server's folder, and makes the server's user the owner of `server.key`.
+    /// Makes [certificates](make_certificates) in the server's folder, and makes the server's user the owner
+    /// of `server.key`.
     pub fn make_certificates(&self) -> Result<(), ServerError> {
         make_certificates(self.folder())?;
         for name in ["server.crt", "server.key"] {
@@ -197,8 +201,9 @@ fn unprivileged_user() -> Result<Option<User>, ServerError> {
     user.map(Some).ok_or(ServerError::NoUser)
 }
 
-/// Grants other users search permission on the parent of `folder` and on its ancestors inside the temporary directory, which otherwise only
-/// their owner may enter. Changes only folders that root owns. Other ancestors, such as `/root`, stay closed.
+/// Grants other users search permission on the parent of `folder` and on its ancestors inside the temporary
+/// directory, which otherwise only their owner may enter. Changes only folders that root owns. Other
+/// ancestors, such as `/root`, stay closed.
 fn grant_search(folder: &Path) -> io::Result<()> {
     let temporary = std::env::temp_dir();
     let mut above = folder.ancestors().skip(1);

@@ -13,8 +13,8 @@ use crate::ServerError;
 /// Timeout of each read from the server.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A server that scrapes its targets, and evaluates its rules, once a second. It listens on the loopback interface. Its settings are
-/// flags of its program, such as `("storage.tsdb.retention.time", "1d")`.
+/// A server that scrapes its targets, and evaluates its rules, once a second. It listens on the loopback
+/// interface. Its settings are flags of its program, such as `("storage.tsdb.retention.time", "1d")`.
 pub type PrometheusServer = Server<Prometheus>;
 
 /// The product Prometheus. Holds the path of the server's executable.
@@ -37,8 +37,8 @@ impl Product for Prometheus {
 }
 
 impl PrometheusServer {
-    /// Creates a server in this folder, which must not exist, and starts it. Targets have the form `host:port`; `rules` is the text of a
-    /// rule file.
+    /// Creates a server in this folder, which must not exist, and starts it. Targets have the form
+    /// `host:port`; `rules` is the text of a rule file.
     pub fn start(folder: &Path, targets: &[String], rules: &str) -> Result<Self, ServerError> {
         let program = find_program(Prometheus::PROGRAM, "prometheus", Path::is_file)?;
         let mut server = Self::in_new_folder(folder, Prometheus(program))?;
@@ -59,7 +59,8 @@ impl PrometheusServer {
         Ok(server)
     }
 
-    /// The body of an HTTP GET for a path, such as `/api/v1/alerts`. None if the request fails or times out, or the status is not 200.
+    /// The body of an HTTP GET for a path, such as `/api/v1/alerts`. None if the request fails or times out,
+    /// or the status is not 200.
     pub fn get(&self, path: &str) -> Option<String> {
         let mut stream = TcpStream::connect(self.address()).ok()?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT)).ok()?;

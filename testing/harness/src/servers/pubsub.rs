@@ -1,4 +1,5 @@
-//! A private server with the interface of Google Pub/Sub: Google's fake `pstest`, in the Go program of this crate's folder `pstest`.
+//! A private server with the interface of Google Pub/Sub: Google's fake `pstest`, in the Go program of this
+//! crate's folder `pstest`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -12,8 +13,8 @@ const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/pstest");
 /// The release that Go fetches if it is older than `go.mod` demands. Go can do that since 1.21.
 const TOOLCHAIN: &str = "go1.27.3";
 
-/// A server with the interface of Pub/Sub. It listens on the loopback interface, and accepts every client and project. Its topics are in
-/// memory only. It has no settings.
+/// A server with the interface of Pub/Sub. It listens on the loopback interface, and accepts every client and
+/// project. Its topics are in memory only. It has no settings.
 pub type PubSubServer = Server<Pstest>;
 
 /// The product pstest. Holds the path of the server's executable.
@@ -31,8 +32,8 @@ impl Product for Pstest {
 }
 
 impl PubSubServer {
-    /// Creates a server in this folder, which must not exist, and starts it. The first call builds the program in `programs`, such as a
-    /// test's `CARGO_TARGET_TMPDIR`, and later calls reuse it.
+    /// Creates a server in this folder, which must not exist, and starts it. The first call builds the
+    /// program in `programs`, such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse it.
     pub fn start(folder: &Path, programs: &Path) -> Result<Self, ServerError> {
         let mut server = Self::in_new_folder(folder, Pstest(build(programs)?))?;
         server.restart()?;

@@ -1,14 +1,15 @@
 //! Programs from PyPI, for servers and clients that the system's packages lack.
 //!
-//! The coordinator's tests include this file by path instead of depending on this crate, which itself depends on the coordinator.
+//! The coordinator's tests include this file by path instead of depending on this crate, which itself depends
+//! on the coordinator.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The interpreter of a virtual environment with these packages, such as `grpcio==1.86.0`. The first call installs them below `folder`,
-/// such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse them.
+/// The interpreter of a virtual environment with these packages, such as `grpcio==1.86.0`. The first call
+/// installs them below `folder`, such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse them.
 pub(crate) fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
     let name = packages.join("-").replace("==", "-");
     let installed = environment(folder, &name, |target| {
@@ -40,7 +41,8 @@ fn environment(
     Ok(install_once(folder, name, create)?.join("bin/python"))
 }
 
-/// The folder of the installation with this name, below `folder`. Calls `create` with it, unless an earlier call has succeeded.
+/// The folder of the installation with this name, below `folder`. Calls `create` with it, unless an earlier
+/// call has succeeded.
 pub(crate) fn install_once(
     folder: &Path,
     name: &str,

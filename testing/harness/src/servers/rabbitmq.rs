@@ -17,7 +17,8 @@ const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
 /// The server's Erlang node name. Each server has its own `epmd`, so equal names do not collide.
 const NODE: &str = "unanimo@localhost";
 
-/// Flags that bind Erlang to the loopback interface and stop it from starting its own `epmd`, which would outlive the server.
+/// Flags that bind Erlang to the loopback interface and stop it from starting its own `epmd`, which would
+/// outlive the server.
 const ERLANG: &str = "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}";
 
 /// The ports, by their index in the block.
@@ -27,8 +28,8 @@ const ERLANG_DISTRIBUTION: u16 = 2;
 const NAME_SERVICE: u16 = 3;
 const CONTROL: [u16; 2] = [4, 14];
 
-/// A server with the user `guest` and its usual password. It listens on the loopback interface. Its settings are lines of
-/// `rabbitmq.conf`; with `ssl_options` it listens for TLS, too.
+/// A server with the user `guest` and its usual password. It listens on the loopback interface. Its settings
+/// are lines of `rabbitmq.conf`; with `ssl_options` it listens for TLS, too.
 pub type RabbitMqServer = Server<RabbitMq>;
 
 /// The product RabbitMQ. Holds the path of the folder with its scripts.
@@ -37,8 +38,9 @@ pub struct RabbitMq(PathBuf);
 
 impl Product for RabbitMq {
     const PROGRAM: &'static str = "rabbitmq-server";
-    // A start takes up to ten CPU seconds, and may get only a fifteenth of a processor while PostgreSQL is busy: each PostgreSQL backend is
-    // a process session of its own, and Linux gives every session the same share (autogroups).
+    // A start takes up to ten CPU seconds, and may get only a fifteenth of a processor while PostgreSQL is
+    // busy: each PostgreSQL backend is a process session of its own, and Linux gives every session the same
+    // share (autogroups).
     const TIMEOUT: Duration = Duration::from_secs(600);
     // High, because Erlang logs a long crash report after the cause of a failed start.
     const REPORTED_LINES: usize = 200;
@@ -73,8 +75,8 @@ impl RabbitMqServer {
         run("rabbitmqctl", self.command("rabbitmqctl").args(arguments))
     }
 
-    /// Writes the definitions of queues to disk, which takes a second or two. Without this, killing RabbitMQ 3.10 may lose queues that were
-    /// declared in the last few seconds.
+    /// Writes the definitions of queues to disk, which takes a second or two. Without this, killing RabbitMQ
+    /// 3.10 may lose queues that were declared in the last few seconds.
     pub fn sync_definitions(&self) -> Result<(), ServerError> {
         // RabbitMQ 4.2 does not run Mnesia.
         let sync = "case mnesia:system_info(is_running) of yes -> ok = mnesia:sync_log(); no -> ok end.";
@@ -147,7 +149,8 @@ impl RabbitMqServer {
     }
 }
 
-/// The first folder in PATH with all scripts, or Debian's. The wrappers that packages put in PATH run only as the package's own user.
+/// The first folder in PATH with all scripts, or Debian's. The wrappers that packages put in PATH run only as
+/// the package's own user.
 fn find_scripts() -> Result<PathBuf, ServerError> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)

@@ -51,8 +51,8 @@ impl RedisServer {
     }
 }
 
-/// Whether the server at this address has loaded its data. While it loads, it accepts connections but refuses commands, and a
-/// signal would end it without a graceful shutdown.
+/// Whether the server at this address has loaded its data. While it loads, it accepts connections but refuses
+/// commands, and a signal would end it without a graceful shutdown.
 fn has_loaded(address: &str) -> bool {
     let Ok(mut connection) = TcpStream::connect(address) else {
         return false;

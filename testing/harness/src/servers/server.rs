@@ -1,4 +1,5 @@
-//! A private server with its own folder. When this process ends, a guard process ends the server and deletes the folder.
+//! A private server with its own folder. When this process ends, a guard process ends the server and deletes
+//! the folder.
 
 use std::fs::{self, File};
 use std::io::{self, PipeWriter, Write as _};
@@ -20,8 +21,8 @@ const DEBIAN: &str = "/usr/sbin";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The guard's shell script. It reads process ids from a pipe until its parent ends for any reason. Then it signals the listed processes,
-/// and deletes the server's folder.
+/// The guard's shell script. It reads process ids from a pipe until its parent ends for any reason. Then it
+/// signals the listed processes, and deletes the server's folder.
 const GUARD: &str = r#"while read -r id; do ids="$ids $id"; done; kill -"$1" $ids
 for id in $ids; do while kill -0 "$id" 2>/dev/null; do sleep 0.1; done; done; rm -rf "$2""#;
 
@@ -41,14 +42,15 @@ pub trait Product: Sized {
     /// Starts the programs of a server that is not running, and waits until it accepts connections.
     fn launch(server: &mut Server<Self>) -> Result<(), ServerError>;
 
-    /// Frees the resources that a killed server has left outside of its folder. Called when the server is dropped.
+    /// Frees the resources that a killed server has left outside of its folder. Called when the server is
+    /// dropped.
     fn clean_up(_server: &Server<Self>) -> Result<(), ServerError> {
         Ok(())
     }
 }
 
-/// A server for this process alone, running or not. Dropping it ends the server and removes its folder, unless
-/// [`keep_folder`](Self::keep_folder) was called.
+/// A server for this process alone, running or not. Dropping it ends the server and removes its folder,
+/// unless [`keep_folder`](Self::keep_folder) was called.
 #[derive(Debug)]
 pub struct Server<P: Product> {
     pub(crate) product: P,
@@ -92,7 +94,8 @@ impl<P: Product> Server<P> {
         }
     }
 
-    /// Starts a new, stopped or killed server with its data, and waits until it accepts connections. A running server is killed first.
+    /// Starts a new, stopped or killed server with its data, and waits until it accepts connections. A
+    /// running server is killed first.
     pub fn restart(&mut self) -> Result<(), ServerError> {
         self.kill()?;
         P::launch(self)
@@ -103,8 +106,8 @@ impl<P: Product> Server<P> {
         self.shut_down(P::STOP)
     }
 
-    /// Kills the server and all its processes, and waits for them to exit. Unlike a power loss, this keeps unsynced writes, which are in
-    /// the page cache.
+    /// Kills the server and all its processes, and waits for them to exit. Unlike a power loss, this keeps
+    /// unsynced writes, which are in the page cache.
     pub fn kill(&mut self) -> Result<(), ServerError> {
         let Some(mut running) = self.running.take() else {
             return Ok(());
@@ -118,7 +121,8 @@ impl<P: Product> Server<P> {
         Ok(())
     }
 
-    /// Keeps the folder with data and log when the server is dropped. If this process is killed, the guard still deletes the folder.
+    /// Keeps the folder with data and log when the server is dropped. If this process is killed, the guard
+    /// still deletes the folder.
     pub fn keep_folder(&mut self) {
         self.keeps_folder = true;
     }
@@ -162,7 +166,8 @@ impl<P: Product> Server<P> {
         TcpStream::connect(self.ports.address(index)).is_ok()
     }
 
-    /// Starts a program that ends with the server, and waits until it is ready. The server itself has to be started last.
+    /// Starts a program that ends with the server, and waits until it is ready. The server itself has to be
+    /// started last.
     pub(crate) fn spawn(
         &mut self,
         mut command: Command,

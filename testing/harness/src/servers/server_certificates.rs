@@ -25,9 +25,10 @@ cp root.crt trusted/ca.crt; cp other.crt untrusted/ca.crt
 cp root.crt mutual/ca.crt; cp client.crt mutual/tls.crt; cp client.key mutual/tls.key
 "#;
 
-/// Makes the files `root.crt`, `server.crt` and `server.key` for a server at `localhost`, and folders for its clients: `trusted` has the
-/// root CA, `mutual` also has a client certificate, and `untrusted` has only an unrelated CA. `authority.crt` and `version1.crt` are
-/// self-signed certificates for the server's key that rustls refuses.
+/// Makes the files `root.crt`, `server.crt` and `server.key` for a server at `localhost`, and folders for its
+/// clients: `trusted` has the root CA, `mutual` also has a client certificate, and `untrusted` has only an
+/// unrelated CA. `authority.crt` and `version1.crt` are self-signed certificates for the server's key that
+/// rustls refuses.
 pub fn make_certificates(folder: &Path) -> Result<(), ServerError> {
     let mut script = Command::new("/bin/sh");
     run("openssl", script.args(["-c", SCRIPT]).current_dir(folder))

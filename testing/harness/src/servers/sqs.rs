@@ -9,15 +9,16 @@ use crate::ServerError;
 
 const PACKAGE: &str = "ministack==1.5.33";
 
-/// Starts the package's program with a shorter deduplication window. For each message, the server copies the ids of the whole window. With
-/// SQS's five minutes and 80 messages a second in each of two queues, that alone would take 40% of a processor.
+/// Starts the package's program with a shorter deduplication window. For each message, the server copies the
+/// ids of the whole window. With SQS's five minutes and 80 messages a second in each of two queues, that
+/// alone would take 40% of a processor.
 const LAUNCHER: &str = "import ministack.services.sqs as sqs
 sqs._DEDUP_WINDOW_S = 60
 from ministack.app import main
 main()";
 
-/// A server with the interface of SQS. It listens on the loopback interface, and accepts any access key. Its queues are in memory only. Its
-/// settings are environment variables, such as `("LOG_LEVEL", "DEBUG")`.
+/// A server with the interface of SQS. It listens on the loopback interface, and accepts any access key. Its
+/// queues are in memory only. Its settings are environment variables, such as `("LOG_LEVEL", "DEBUG")`.
 pub type SqsServer = Server<MiniStack>;
 
 /// The product MiniStack. Holds the path of the Python interpreter in whose environment it is installed.
@@ -38,8 +39,8 @@ impl Product for MiniStack {
 }
 
 impl SqsServer {
-    /// Creates a server in this folder, which must not exist, and starts it. The first call installs the program below `programs`, such as
-    /// a test's `CARGO_TARGET_TMPDIR`, and later calls reuse it.
+    /// Creates a server in this folder, which must not exist, and starts it. The first call installs the
+    /// program below `programs`, such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse it.
     pub fn start(folder: &Path, programs: &Path) -> Result<Self, ServerError> {
         let python = system("install ministack", python_with(&[PACKAGE], programs))?;
         let mut server = Self::in_new_folder(folder, MiniStack(python))?;

@@ -1,7 +1,8 @@
-//! Templates of a database server's initial data. Copying one takes a tenth of the time that `initdb` takes, and the tests start about
-//! two hundred servers.
+//! Templates of a database server's initial data. Copying one takes a tenth of the time that `initdb` takes,
+//! and the tests start about two hundred servers.
 //!
-//! Templates are used only if `UNANIMO_SERVER_TEMPLATES` is set, and its folder must exist. `./test` creates that folder, and deletes it.
+//! Templates are used only if `UNANIMO_SERVER_TEMPLATES` is set, and its folder must exist. `./test` creates
+//! that folder, and deletes it.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -11,8 +12,8 @@ use std::process::Command;
 use super::server::{run, system};
 use crate::ServerError;
 
-/// Fills the folder `data`, which must not exist, with the initial data of the server `program`. Calls `create` unless there is a template.
-/// The result of `create` must not depend on the server's settings.
+/// Fills the folder `data`, which must not exist, with the initial data of the server `program`. Calls
+/// `create` unless there is a template. The result of `create` must not depend on the server's settings.
 pub(super) fn create_or_copy(
     program: &Path,
     data: &Path,
@@ -28,7 +29,8 @@ pub(super) fn create_or_copy(
 struct Template(PathBuf);
 
 impl Template {
-    /// Each installation has its own template, because the format of the data depends on the server's version.
+    /// Each installation has its own template, because the format of the data depends on the server's
+    /// version.
     fn of(program: &Path, templates: &Path) -> Self {
         let mut hasher = DefaultHasher::new();
         program.hash(&mut hasher);
@@ -71,7 +73,8 @@ mod tests {
     #[test]
     fn each_program_creates_its_data_once() {
         let folder = tempfile::tempdir().unwrap();
-        // Returns the name of the server that has created the data, and then changes the data as a running server would.
+        // Returns the name of the server that has created the data, and then changes the data as a running
+        // server would.
         let start = |program: &str, server: &str| {
             let data = folder.path().join(server);
             let create = || {

@@ -34,7 +34,8 @@ impl World {
                     self.adopt(node_index, inquiry);
                     InquiryAnswer::Undecided
                 }
-                // A node that is not ready to lead cannot pass a read barrier: the participant's next inquiry goes to another node.
+                // A node that is not ready to lead cannot pass a read barrier: the participant's next inquiry
+                // goes to another node.
                 Ok(InquiryStep::Undecided | InquiryStep::ReadBarrier) => InquiryAnswer::Undecided,
                 Err(refusal) => InquiryAnswer::Refused(refusal.into()),
             };
@@ -43,7 +44,8 @@ impl World {
         RequestStep::Answer(CoordinatorReply::Inquired(answers))
     }
 
-    /// Adopts an undecided transaction. Does nothing if the node is overloaded or not ready to lead; the participant will inquire again.
+    /// Adopts an undecided transaction. Does nothing if the node is overloaded or not ready to lead; the
+    /// participant will inquire again.
     fn adopt(&mut self, node_index: usize, inquiry: &BranchInquiry) {
         if self.coordinators[node_index].driver.ready.is_none() || !self.has_capacity(node_index) {
             return;

@@ -13,7 +13,8 @@ const CHECK_INTERVAL: Time = 100 * MS;
 const SWEEP_INTERVAL: Time = 2_000 * MS;
 
 impl World {
-    /// Updates a leader's readiness. It becomes ready once it has applied all earlier decisions, and stays ready while a quorum answers.
+    /// Updates a leader's readiness. It becomes ready once it has applied all earlier decisions, and stays
+    /// ready while a quorum answers.
     pub(crate) fn check_leadership(&mut self, node_index: usize) {
         if !self.leads(node_index) {
             return;
@@ -59,7 +60,8 @@ impl World {
         }
     }
 
-    /// Resumes decisions that members have yet to acknowledge: those of earlier leaders, and those whose delivery was parked.
+    /// Resumes decisions that members have yet to acknowledge: those of earlier leaders, and those whose
+    /// delivery was parked.
     pub(super) fn sweep(&mut self, node_index: usize, term: u64) {
         let mut delay = SWEEP_INTERVAL;
         let records = self.coordinators[node_index].replica.table.records().iter();

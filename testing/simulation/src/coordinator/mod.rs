@@ -1,5 +1,5 @@
-//! A coordinator node. Its rules are those of [`unanimo_core::coordinator`]; this module executes their steps in simulated
-//! time, with a model of the log in place of Raft.
+//! A coordinator node. Its rules are those of [`unanimo_core::coordinator`]; this module executes their steps
+//! in simulated time, with a model of the log in place of Raft.
 
 mod inquiry;
 mod leading;

@@ -19,11 +19,13 @@ pub(super) enum RequestStep {
     Answer(CoordinatorReply),
     /// Re-evaluates the request after a read barrier.
     ReadBarrier,
-    /// Answers when the active transaction is decided. `RequestHash::NONE` matches whichever request is active under the id.
+    /// Answers when the active transaction is decided. `RequestHash::NONE` matches whichever request is
+    /// active under the id.
     Join(TransactionId, RequestHash),
     /// Answers with the result of this proposal.
     Propose(Command),
-    /// Like `Propose`, for a command that binds an idempotency key to a transaction that starts once the key is bound.
+    /// Like `Propose`, for a command that binds an idempotency key to a transaction that starts once the key
+    /// is bound.
     Start(Command),
 }
 

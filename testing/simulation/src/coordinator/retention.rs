@@ -26,7 +26,8 @@ impl World {
         }
     }
 
-    /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and keys.
+    /// Advances cluster time according to the clocks of the reachable nodes, and drops expired records and
+    /// keys.
     pub(super) fn tick(&mut self, node_index: usize, term: u64) {
         if self.coordinators[node_index].driver.ready != Some(term) || !self.is_time_recorded {
             return;

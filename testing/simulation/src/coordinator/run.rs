@@ -89,7 +89,8 @@ impl World {
         }
     }
 
-    /// Adds a waiting caller to the run. A caller with the run's request gets the run's answer. An `Abort` call also asks the run to abort.
+    /// Adds a waiting caller to the run. A caller with the run's request gets the run's answer. An `Abort`
+    /// call also asks the run to abort.
     pub(super) fn join_run(
         &mut self,
         node_index: usize,
@@ -111,7 +112,8 @@ impl World {
         }
     }
 
-    /// Answers the callers of a run once it has an answer. A caller with a different request gets the answer from the table.
+    /// Answers the callers of a run once it has an answer. A caller with a different request gets the answer
+    /// from the table.
     fn answer_run(&mut self, node_index: usize, id: TransactionId, answer: Option<CoordinatorReply>) {
         let node = &mut self.coordinators[node_index];
         let record = node.replica.table.records().get(&id).cloned();
@@ -180,7 +182,8 @@ impl World {
                         effect: effect.clone(),
                     };
                     found.calls.insert(participant_index(participant) as u8, call);
-                    // Skips the crash point below: `make_calls` sends the call, and has a crash point after it.
+                    // Skips the crash point below: `make_calls` sends the call, and has a crash point after
+                    // it.
                     continue;
                 }
                 TransactionEffect::Decide(proposal) => {
@@ -210,8 +213,9 @@ impl World {
         self.make_calls(node_index, run);
     }
 
-    /// Makes the calls that are due. A decided run with no calls left records its acknowledgements and ends. If too many runs are
-    /// delivering decisions, a delivery that needs a retry is parked: the run drops it, and the sweep resumes it from the table.
+    /// Makes the calls that are due. A decided run with no calls left records its acknowledgements and ends.
+    /// If too many runs are delivering decisions, a delivery that needs a retry is parked: the run drops it,
+    /// and the sweep resumes it from the table.
     pub(super) fn make_calls(&mut self, node_index: usize, run: RunId) {
         let (me, now, cluster) = (
             Node::Coordinator(node_index as u8),
@@ -280,8 +284,8 @@ impl World {
         }
     }
 
-    /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the run is dropped, although the next
-    /// leader may have the decision in its log.
+    /// Continues with the result of a proposed decision or acknowledgement. If the result is unknown, the run
+    /// is dropped, although the next leader may have the decision in its log.
     pub(super) fn finish_run_proposal(&mut self, node_index: usize, run: RunId, result: LogResult) {
         let found = self.coordinators[node_index].driver.run(run);
         let Some(found) = found else { return };
@@ -290,7 +294,8 @@ impl World {
                 self.step_run(node_index, run, TransactionInput::DecisionRecorded(record));
             }
             LogResult::Applied(CommandResult::Superseded { participants }) => {
-                // Sets the deadline timer again, because it may have fired without effect while the decision was being proposed.
+                // Sets the deadline timer again, because it may have fired without effect while the decision
+                // was being proposed.
                 let left = found.deadline.saturating_sub(self.now);
                 self.step_run(
                     node_index,

@@ -47,8 +47,8 @@ pub(crate) struct History {
     pub(crate) watermark: Option<TransactionId>,
     /// For each term: the highest index known to be committed, and the term of that entry.
     pub(crate) committed_entries: BTreeMap<u64, (u64, u64)>,
-    /// Participants that run from an old copy of their data and have not registered since. Their actions violate no rule,
-    /// because the cluster ignores such a participant until it registers (R11).
+    /// Participants that run from an old copy of their data and have not registered since. Their actions
+    /// violate no rule, because the cluster ignores such a participant until it registers (R11).
     copies: BTreeSet<Node>,
     /// The members of each request, from its Prepare messages.
     pub(crate) members: BTreeMap<(TransactionId, RequestHash), Members>,
@@ -170,7 +170,8 @@ impl History {
                         .into_iter()
                         .partition(|((at, _), _)| at == replaced);
                 self.committed = others;
-                // The `OnDisk` events that follow omit records that the journal has released, so this restores the disk's commits directly.
+                // The `OnDisk` events that follow omit records that the journal has released, so this
+                // restores the disk's commits directly.
                 if *old {
                     self.newest.insert(*replaced, ours.clone());
                     ours.retain(|_, position| *position <= *end);
@@ -237,7 +238,8 @@ impl History {
                     false => Sometimes::AdoptedByANewLeader,
                 })
             }
-            // Skips requested aborts without a request hash: the leader that records one starts its delivery, so nothing is resumed.
+            // Skips requested aborts without a request hash: the leader that records one starts its delivery,
+            // so nothing is resumed.
             Event::TransactionMoved {
                 node,
                 transaction,
@@ -283,7 +285,8 @@ impl History {
         }
     }
 
-    /// Whether the participant's disk has the transaction's Committed record, or a Prepared record for this request that names all members.
+    /// Whether the participant's disk has the transaction's Committed record, or a Prepared record for this
+    /// request that names all members.
     pub(crate) fn has_promised(&self, at: u8, transaction: TransactionId, request_hash: RequestHash) -> bool {
         let promise = self.promised.get(&(at, transaction));
         let asked = self.members.get(&(transaction, request_hash));

@@ -1,4 +1,5 @@
-//! The rules as named invariants, one per file. They observe the events of all nodes in order, and rely on no state of the code under test.
+//! The rules as named invariants, one per file. They observe the events of all nodes in order, and rely on no
+//! state of the code under test.
 
 mod alarm;
 mod branches;
@@ -19,7 +20,7 @@ type Verdict = Result<(), String>;
 
 /// A condition that has to hold at all times.
 trait Invariant {
-    /// The name, with the number of the rule in `docs/protocol.md` if there is one.
+    /// The name, with the number of the rule in `docs/internals/protocol.md` if there is one.
     const NAME: &'static str;
 
     /// Checks one event; `history` already includes it.

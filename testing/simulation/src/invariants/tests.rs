@@ -522,7 +522,8 @@ fn closing_within_the_window() {
         )
     };
     assert_eq!(closes(100_000 - 65_000), None);
-    // The watermark lags by the window, but not by the extra margin that allows for cluster time running fast.
+    // The watermark lags by the window, but not by the extra margin that allows for cluster time running
+    // fast.
     assert_eq!(closes(100_000 - 64_999), Some("R7 retention"));
     assert_eq!(closes(100_000), Some("R7 retention"));
 }
@@ -530,7 +531,8 @@ fn closing_within_the_window() {
 #[test]
 fn closing_by_simulated_time() {
     const SECOND: u64 = 1_000_000;
-    /// Records three cluster times: 100 s at simulated time 0; 101 s at simulated time 100 s, read at `read_at`; and `time_ms` at `now`.
+    /// Records three cluster times: 100 s at simulated time 0; 101 s at simulated time 100 s, read at
+    /// `read_at`; and `time_ms` at `now`.
     fn closes(read_at: u64, time_ms: u64, now: u64) -> Option<&'static str> {
         let advance = |time_ms: u64| {
             let time = Timestamp::from_unix_ms(time_ms);

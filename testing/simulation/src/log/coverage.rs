@@ -38,8 +38,8 @@ pub(super) fn count_applied(
                 }
             }
             Some(_) => {
-                // Both proposals come from the same leader, because a new leader applies all earlier decisions before it starts
-                // transactions.
+                // Both proposals come from the same leader, because a new leader applies all earlier
+                // decisions before it starts transactions.
                 observer.sometimes(Sometimes::SecondDecisionFoundTheFirst);
                 if proposal.decision.is_commit() && !record.decision.is_commit() {
                     observer.sometimes(Sometimes::CommitLostItsRace);

@@ -178,8 +178,8 @@ impl World {
         });
         replica.leader = Some(node_index as u8);
         let term = replica.term;
-        // Checks only commits of earlier terms: the deciding vote may arrive after another node has led a later term, and this node may
-        // lack the entries committed in that term.
+        // Checks only commits of earlier terms: the deciding vote may arrive after another node has led a
+        // later term, and this node may lack the entries committed in that term.
         let complete = match commits.range(..term).next_back() {
             None => true,
             Some((_, &(index, of_term))) => {

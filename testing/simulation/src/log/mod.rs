@@ -1,8 +1,9 @@
 //! A small model of a replicated log: Raft as published, with full snapshots and without membership changes.
 //!
-//! The log carries the coordinator's commands. A failed leader's entries may be lost or committed by its successor, two nodes may act as
-//! leader concurrently, replicas lag, and a crash loses unsynced entries. After every step the invariants check that the model keeps Raft's
-//! guarantees; see [`invariants::cluster::log`](crate::invariants).
+//! The log carries the coordinator's commands. A failed leader's entries may be lost or committed by its
+//! successor, two nodes may act as leader concurrently, replicas lag, and a crash loses unsynced entries.
+//! After every step the invariants check that the model keeps Raft's guarantees; see
+//! [`invariants::cluster::log`](crate::invariants).
 
 mod coverage;
 mod election;

@@ -19,7 +19,8 @@ use crate::world::{Timer, World};
 const MAX_BATCH_ENTRIES: usize = 64;
 
 impl World {
-    /// Appends a command to the leader's log, replicates it, and passes the result to `then`. Does nothing unless the node is the leader.
+    /// Appends a command to the leader's log, replicates it, and passes the result to `then`. Does nothing
+    /// unless the node is the leader.
     pub(crate) fn propose(
         &mut self,
         node_index: usize,
@@ -63,7 +64,8 @@ impl World {
             return;
         }
         if let Some(then) = leading.waiting.remove(&index) {
-            // The coverage counter skips Advance proposals: they are so frequent that it would rise even if no other proposal timed out.
+            // The coverage counter skips Advance proposals: they are so frequent that it would rise even if
+            // no other proposal timed out.
             if !matches!(then, Continuation::Advance { .. }) {
                 leading.timed_out.insert(index);
                 self.observer.sometimes(Sometimes::ProposalTimedOut);
@@ -181,7 +183,8 @@ impl World {
         );
     }
 
-    /// Starts a read barrier: continues with `then` after a quorum has confirmed that this node is still the leader.
+    /// Starts a read barrier: continues with `then` after a quorum has confirmed that this node is still the
+    /// leader.
     pub(crate) fn barrier(&mut self, node_index: usize, then: Continuation) {
         let replica = &mut self.coordinators[node_index].replica;
         let commit = replica.commit;
@@ -250,7 +253,8 @@ impl World {
         let known = replica.term_at(previous_index);
         let before_snapshot = previous_index < replica.snapshot.index;
         if !before_snapshot && known != Some(previous_term) {
-            // The leader need not go back further than the first uncommitted entry, because committed entries match on all replicas.
+            // The leader need not go back further than the first uncommitted entry, because committed entries
+            // match on all replicas.
             let hint = (replica.commit + 1).min(previous_index);
             let message = LogMessage::AppendReply {
                 term,
@@ -468,7 +472,8 @@ impl World {
         });
         if first {
             let commits = &mut self.observer.history.committed_entries;
-            // The node that applies an entry has reached the term in which the entry was committed, or a later one.
+            // The node that applies an entry has reached the term in which the entry was committed, or a
+            // later one.
             let term = self.coordinators[node_index].replica.term;
             let last = commits.last_key_value().map_or(0, |(last, _)| *last);
             commits.insert(term.max(last), (index, entry.term));

@@ -97,8 +97,8 @@ impl World {
         self.execute_branch_effects(node_index, transaction, effects);
         let is_up = self.incarnation(me).1;
         let node = &mut self.participants[node_index];
-        // This must follow the effects, because `read_only.insert` may evict the branch immediately, and the callers need their answers
-        // first.
+        // This must follow the effects, because `read_only.insert` may evict the branch immediately, and the
+        // callers need their answers first.
         if only_read && is_up {
             for forgotten in node.read_only.insert(transaction, deadline.unwrap_or(now), now) {
                 node.branches.remove(&forgotten);
@@ -143,8 +143,8 @@ impl World {
         }
     }
 
-    /// The reply to an input that is rejected before it reaches a branch: its transaction is closed or too far ahead, the participant is
-    /// not registered, or there are too many branches.
+    /// The reply to an input that is rejected before it reaches a branch: its transaction is closed or too
+    /// far ahead, the participant is not registered, or there are too many branches.
     fn reply_without_branch(
         &mut self,
         node_index: usize,

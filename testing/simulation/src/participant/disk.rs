@@ -7,7 +7,8 @@ use crate::node::Node;
 use crate::world::{Timer, World};
 
 impl World {
-    /// Writes the record. The branch waits for a forced record to be durable before its next input; it does not wait for other records.
+    /// Writes the record. The branch waits for a forced record to be durable before its next input; it does
+    /// not wait for other records.
     pub(super) fn record(&mut self, node_index: usize, id: TransactionId, record: Record) {
         let (is_promise, is_forced) = (matches!(record, Record::Prepared(..)), record.must_be_durable());
         let position = self.write(node_index, record, is_forced);

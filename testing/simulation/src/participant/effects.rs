@@ -42,7 +42,8 @@ impl World {
         }
     }
 
-    /// Answers the callers that wait for this effect. `Answer` and `AnswerJoin` are for the latest caller only.
+    /// Answers the callers that wait for this effect. `Answer` and `AnswerJoin` are for the latest caller
+    /// only.
     fn answer(&mut self, node_index: usize, id: TransactionId, effect: &BranchEffect) {
         let entry = self.participants[node_index].branches.get_mut(&id);
         let Some(entry) = entry else { return };
@@ -61,7 +62,8 @@ impl World {
         }
     }
 
-    /// Converts an effect to the reply for a caller of the branch. None if the caller waits for another effect.
+    /// Converts an effect to the reply for a caller of the branch. None if the caller waits for another
+    /// effect.
     pub(super) fn reply_to(
         &self,
         node_index: usize,

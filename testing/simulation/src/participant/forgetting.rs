@@ -1,5 +1,5 @@
-//! Forgets closed transactions (R7): makes the watermark durable, then drops finished branches below it and releases the start
-//! of the journal.
+//! Forgets closed transactions (R7): makes the watermark durable, then drops finished branches below it and
+//! releases the start of the journal.
 
 use unanimo_core::Record;
 use unanimo_core::participant::DurableWatermark;
@@ -10,7 +10,8 @@ use crate::schedule::MS;
 use crate::world::{Timer, World};
 
 impl World {
-    /// If the watermark has risen and the cluster has registered this generation, makes the watermark durable. Schedules the next check.
+    /// If the watermark has risen and the cluster has registered this generation, makes the watermark
+    /// durable. Schedules the next check.
     pub(super) fn forget(&mut self, node_index: usize) {
         let node = &self.participants[node_index];
         let rises = node.watermark > node.durable.state.watermark();

@@ -22,7 +22,8 @@ impl World {
         let node = &mut self.participants[node_index];
         let due = node.in_doubt.next_due().filter(|due| *due <= now);
         if let Some(due) = due.filter(|_| node.is_serving) {
-            // A long gap since the last inquiry means that a coordinator has delivered the earlier decisions, so the backoff starts over.
+            // A long gap since the last inquiry means that a coordinator has delivered the earlier decisions,
+            // so the backoff starts over.
             node.backoff.reset_if_idle(due.saturating_sub(node.inquired_at));
             node.inquired_at = now;
             for id in node.in_doubt.take_due(now, node.backoff.next_delay()) {

@@ -1,5 +1,5 @@
-//! A simulated participant: a model of the [`Branch`](unanimo_core::Branch) driver in `participant/src`, with a journal and a
-//! resource manager that lose unsynced state in a crash.
+//! A simulated participant: a model of the [`Branch`](unanimo_core::Branch) driver in `participant/src`, with
+//! a journal and a resource manager that lose unsynced state in a crash.
 
 mod branches;
 mod disk;

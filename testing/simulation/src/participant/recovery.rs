@@ -1,5 +1,5 @@
-//! Recovery: restores branches and holds from the journal before any traffic, and registers with the cluster, reporting the journal's end
-//! position.
+//! Recovery: restores branches and holds from the journal before any traffic, and registers with the cluster,
+//! reporting the journal's end position.
 
 use std::time::Duration;
 
@@ -94,7 +94,8 @@ impl World {
             }
         }
         let state = node.durable.state;
-        // The incarnation replaces a generation's random bits, so that starts from copies of one disk get different generations.
+        // The incarnation replaces a generation's random bits, so that starts from copies of one disk get
+        // different generations.
         node.process = state.generation.next(incarnation);
         let can_continue = self.knobs.shared_journal > 0 && state.registration.position().is_none();
         node.is_unlisted = can_continue && journal.end() > 0 && !runs_from_a_copy;
@@ -139,7 +140,8 @@ impl World {
         self.crash_point(me);
     }
 
-    /// Called after a sync, which may have made a Started, Registered or Closed record durable. `before` is the state before the sync.
+    /// Called after a sync, which may have made a Started, Registered or Closed record durable. `before` is
+    /// the state before the sync.
     pub(super) fn after_sync(&mut self, node_index: usize, before: JournalState) {
         let (at, node) = (node_index as u8, &mut self.participants[node_index]);
         let (generation, state) = (node.start.generation, node.durable.state);

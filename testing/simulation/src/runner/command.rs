@@ -67,7 +67,8 @@ pub struct MutantsArguments {
 }
 
 impl SimulateArguments {
-    /// Executes the command. The exit code is 0 only if no rule was violated and no required coverage counter stayed at zero.
+    /// Executes the command. The exit code is 0 only if no rule was violated and no required coverage counter
+    /// stayed at zero.
     ///
     /// # Errors
     ///
@@ -141,12 +142,13 @@ impl SimulateArguments {
 }
 
 impl MutantsArguments {
-    /// Tests the mutants, one at a time, each in a process of its own: this program, called with [`SimulateArguments`]. The
-    /// exit code is 0 only if every mutant was killed.
+    /// Tests the mutants, one at a time, each in a process of its own: this program, called with
+    /// [`SimulateArguments`]. The exit code is 0 only if every mutant was killed.
     ///
     /// # Errors
     ///
-    /// For a build without planted bugs, an unknown mutant, or a process that cannot be started or ends without a report.
+    /// For a build without planted bugs, an unknown mutant, or a process that cannot be started or ends
+    /// without a report.
     pub fn run(&self) -> Result<ExitCode, Box<dyn std::error::Error>> {
         let all_found = mutants::test_mutants(&self.only, self.seeds, self.json)?;
         Ok(exit_code(all_found))

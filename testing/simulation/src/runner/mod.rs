@@ -1,4 +1,5 @@
-//! Runs seeds and scripts: one or many, with planted bugs or without, and shrinks a schedule that violates a rule.
+//! Runs seeds and scripts: one or many, with planted bugs or without, and shrinks a schedule that violates a
+//! rule.
 
 pub(crate) mod command;
 pub(crate) mod mutants;

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 
-/// The mutants of the protocol. Omitted are those in code that the simulator replaces or lacks: M2, M20 and M26 (the journal), M9 to M11,
-/// M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a node's tasks and its log), M36 (holds in databases), M37 and
-/// M38 (numbered calls), and M41 and M42 (an administrator's slips). M27 (backoff) is left to unit tests.
+/// The mutants of the protocol. Omitted are those in code that the simulator replaces or lacks: M2, M20 and
+/// M26 (the journal), M9 to M11, M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a
+/// node's tasks and its log), M36 (holds in databases), M37 and M38 (numbered calls), and M41 and M42 (an
+/// administrator's slips). M27 (backoff) is left to unit tests.
 #[cfg(feature = "mutants")]
 const PROTOCOL_MUTANTS: [&str; 22] = [
     "M1", "M3", "M4", "M5", "M6", "M7", "M8", "M12", "M13", "M14", "M15", "M16", "M17", "M18", "M19", "M21",
@@ -31,7 +32,8 @@ pub(crate) fn plant(name: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Tests each named mutant, by default all, in a process of its own with at most `max_runs` runs. True if all were killed.
+/// Tests each named mutant, by default all, in a process of its own with at most `max_runs` runs. True if all
+/// were killed.
 #[cfg(feature = "mutants")]
 pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Result<bool, Box<dyn Error>> {
     use serde_json::json;
@@ -77,7 +79,8 @@ pub(crate) fn test_mutants(only: &[String], max_runs: u64, is_json: bool) -> Res
     Ok(all)
 }
 
-/// The seed whose run panicked, and the output line with the panic's location. A crash counts as a detection only if it prints both.
+/// The seed whose run panicked, and the output line with the panic's location. A crash counts as a detection
+/// only if it prints both.
 #[cfg(any(test, feature = "mutants"))]
 fn panic_in(stderr_text: &str) -> Option<(u64, String)> {
     let what = stderr_text.lines().find(|line| line.contains("panicked at"))?;

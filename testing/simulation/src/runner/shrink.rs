@@ -1,9 +1,11 @@
-//! Shrinks a schedule that violates a rule. It tries fewer faults, transactions and message fates (losses, duplicates and delays), a
-//! shorter run, and default knobs, and keeps each change after which the same rule is still violated.
+//! Shrinks a schedule that violates a rule. It tries fewer faults, transactions and message fates (losses,
+//! duplicates and delays), a shorter run, and default knobs, and keeps each change after which the same rule
+//! is still violated.
 //!
 //! Removing a part changes nothing else, because each draw of a run depends only on its purpose
-//! ([`Rng`](crate::rng::Rng)). The fates of messages are recorded first, so that they can be removed like other parts. The exception is
-//! removing a `Work`: later initiators are renumbered, and keep their faults and fates but draw other latencies.
+//! ([`Rng`](crate::rng::Rng)). The fates of messages are recorded first, so that they can be removed like
+//! other parts. The exception is removing a `Work`: later initiators are renumbered, and keep their faults
+//! and fates but draw other latencies.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -179,7 +181,8 @@ impl Shrinker {
     }
 }
 
-/// Removes a range of `Work` items with the faults and fates of their initiators, and renumbers the later initiators.
+/// Removes a range of `Work` items with the faults and fates of their initiators, and renumbers the later
+/// initiators.
 fn remove_initiators(schedule: &mut Schedule, start: usize, end: usize) {
     schedule.works.drain(start..end);
     // Returns whether the node remains.

@@ -1,5 +1,5 @@
-//! Draws a schedule from a seed. Each seed has its own sizes, times, rates and subset of faults: a run with few kinds of faults
-//! reaches deeper states than one with all kinds.
+//! Draws a schedule from a seed. Each seed has its own sizes, times, rates and subset of faults: a run with
+//! few kinds of faults reaches deeper states than one with all kinds.
 
 use super::{Fates, Fault, FaultKind, Knobs, Move, RequestKind, Schedule, Work};
 use crate::idempotency_key::{Key, KeyUser};
@@ -168,8 +168,8 @@ fn draw_transaction(
             false => at_ms.saturating_sub(apart),
         };
         let moves = match rng.permille(500) {
-            // Without TLS the cluster can distinguish clients only by their requests, so the other client uses an amount that is never
-            // drawn.
+            // Without TLS the cluster can distinguish clients only by their requests, so the other client
+            // uses an amount that is never drawn.
             _ if certified_permille < 1_000 => vec![(0, Move::By(-9)), (1, Move::By(9))],
             true => moves.clone(),
             false => draw_moves(knobs.participants, &mut rng),
@@ -310,8 +310,9 @@ fn draw_cut(
     (from, to)
 }
 
-/// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a second participant. The crashed
-/// participant then receives duplicate Prepares for lost branches while the slow participant's votes are missing.
+/// Crashes a participant with loss of its unsynced records, replays all messages to it, and slows down a
+/// second participant. The crashed participant then receives duplicate Prepares for lost branches while the
+/// slow participant's votes are missing.
 fn draw_memory_loss(at_ms: u64, knobs: &Knobs, rng: &mut Rng, faults: &mut Vec<Fault>) {
     let victim = rng.below(knobs.participants);
     let slow = (victim + 1 + rng.below(knobs.participants - 1)) % knobs.participants;
@@ -398,8 +399,8 @@ fn draw_fault_kind(kind: u64, knobs: &Knobs, rng: &mut Rng) -> FaultKind {
             for_ms,
         },
         10 => {
-            // Only participants' clocks jump by a day. If a majority of coordinators accepted an id dated tomorrow, a new leader could not
-            // take over that transaction until tomorrow.
+            // Only participants' clocks jump by a day. If a majority of coordinators accepted an id dated
+            // tomorrow, a new leader could not take over that transaction until tomorrow.
             let by = match either {
                 Node::Participant(_) => *rng.pick(&[500, 5_000, 20_000, 86_400_000]),
                 Node::Coordinator(_) | Node::Initiator(_) => *rng.pick(&[500, 5_000, 20_000]),

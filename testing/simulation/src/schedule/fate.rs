@@ -1,5 +1,5 @@
-//! The fates of messages: lost, duplicated, replayed or delayed. A message is identified by sender, receiver, kind, transaction and number,
-//! so that its fate does not change when other messages are removed.
+//! The fates of messages: lost, duplicated, replayed or delayed. A message is identified by sender, receiver,
+//! kind, transaction and number, so that its fate does not change when other messages are removed.
 
 use std::collections::BTreeMap;
 

@@ -12,8 +12,8 @@ pub(crate) struct Fault {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FaultKind {
-    /// The node loses power after this many more steps; immediately if 0. Of the unsynced records, `keep` thousandths survive, and none is
-    /// torn. If the node is down, it crashes after it has restarted.
+    /// The node loses power after this many more steps; immediately if 0. Of the unsynced records, `keep`
+    /// thousandths survive, and none is torn. If the node is down, it crashes after it has restarted.
     Crash {
         node: Node,
         after: u64,

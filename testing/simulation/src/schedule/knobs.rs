@@ -65,7 +65,8 @@ knobs! {
     /// Time in doubt before a branch inquires, and its maximum backoff.
     inquiry_after_ms = 500;
     inquiry_pause_ms = 1_000;
-    /// The retention window, the interval at which the leader advances cluster time, and how far an id may be ahead of cluster time.
+    /// The retention window, the interval at which the leader advances cluster time, and how far an id may be
+    /// ahead of cluster time.
     window_ms = 86_400_000;
     tick_ms = 1_000;
     tolerance_ms = 60_000;
@@ -80,7 +81,8 @@ knobs! {
     branches_in_flight = 1_000;
     /// The opening balance of each account.
     balance = 20;
-    /// Of a thousand messages: how many are lost (`loss`), duplicated (`repeat`), or either delayed or replayed much later (`hold`).
+    /// Of a thousand messages: how many are lost (`loss`), duplicated (`repeat`), or either delayed or
+    /// replayed much later (`hold`).
     loss = 0;
     repeat = 0;
     hold = 0;
@@ -92,9 +94,11 @@ knobs! {
     skew = 0;
     /// Whether the clocks are corrected when the faults stop.
     clocks_put_right = 1;
-    /// Timeout of a leader's proposal. After a timeout the leader does not know whether the proposal will be applied.
+    /// Timeout of a leader's proposal. After a timeout the leader does not know whether the proposal will be
+    /// applied.
     propose_timeout_ms = 5_000;
-    /// Whether several processes share a participant's journal: after a crash another process continues in the same generation.
+    /// Whether several processes share a participant's journal: after a crash another process continues in
+    /// the same generation.
     shared_journal = 0;
     /// Of a thousand first calls: how many the application retries after a restart that lost the result.
     lost_results = 0;

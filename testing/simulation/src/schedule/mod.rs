@@ -1,5 +1,5 @@
-//! The schedule of a run as data: sizes and times, the requests of initiators, and the faults. A run is a function of its
-//! schedule.
+//! The schedule of a run as data: sizes and times, the requests of initiators, and the faults. A run is a
+//! function of its schedule.
 
 mod draw;
 mod fate;

@@ -45,7 +45,8 @@ pub(crate) enum RequestKind {
     },
     /// Sequential operations, and then a commit or an abort.
     Interactive { moves: Vec<(u8, Move)>, aborts: bool },
-    /// Aborts the transaction, which another initiator may have started. `members` are the participants that the caller assumes it has.
+    /// Aborts the transaction, which another initiator may have started. `members` are the participants that
+    /// the caller assumes it has.
     Abort { members: Vec<u8> },
     /// Queries the outcome of the transaction.
     Query,

@@ -7,7 +7,8 @@ use unanimo_core::TransactionId;
 use crate::message::CoordinatorRequest;
 use crate::node::Sender;
 
-/// Identifies a run: the transaction's id, and a serial number that distinguishes several runs of the same transaction.
+/// Identifies a run: the transaction's id, and a serial number that distinguishes several runs of the same
+/// transaction.
 pub(crate) type RunId = (TransactionId, u64);
 
 /// A caller that waits for an answer, with its request.
@@ -27,7 +28,8 @@ pub(crate) enum Continuation {
     RequestBarrier(Caller),
     /// The proposal of a request.
     Proposal(Caller),
-    /// Like `Proposal`, for a proposal that starts a transaction. The transaction counts as in flight while the proposal is pending.
+    /// Like `Proposal`, for a proposal that starts a transaction. The transaction counts as in flight while
+    /// the proposal is pending.
     StartProposal(Caller),
     /// A run's proposal: its decision, or the acknowledgements that end it.
     Run(RunId),

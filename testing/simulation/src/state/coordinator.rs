@@ -25,7 +25,8 @@ impl Coordinator {
         }
     }
 
-    /// The number of transactions in the voting or deciding phase, plus the keys that are being bound for new transactions (R14).
+    /// The number of transactions in the voting or deciding phase, plus the keys that are being bound for new
+    /// transactions (R14).
     pub(crate) fn in_flight(&self) -> u64 {
         self.driver.voting() + self.replica.count_pending_bindings()
     }
@@ -71,7 +72,8 @@ pub(crate) struct Run {
     /// The waiting callers with their requests.
     pub(crate) waiting: Vec<(Caller, RequestHash)>,
     pub(crate) calls: BTreeMap<u8, Call>,
-    /// Whether the run has proposed its members' acknowledgements. The run ends as soon as they are in the table.
+    /// Whether the run has proposed its members' acknowledgements. The run ends as soon as they are in the
+    /// table.
     pub(crate) is_recording: bool,
 }
 

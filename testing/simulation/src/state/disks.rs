@@ -18,7 +18,8 @@ pub(crate) struct Disks {
     copied: Option<Disk>,
     /// The newest disk, while the participant runs from the backup.
     newest: Option<Disk>,
-    /// Number of old copies used so far. The participant's address contains this number, so each copy changes the address.
+    /// Number of old copies used so far. The participant's address contains this number, so each copy changes
+    /// the address.
     pub(crate) count: u32,
 }
 
@@ -65,7 +66,8 @@ impl Disks {
         true
     }
 
-    /// Called once the cluster has registered the disk in use: that disk becomes the newest, and the previous one must not be restored.
+    /// Called once the cluster has registered the disk in use: that disk becomes the newest, and the previous
+    /// one must not be restored.
     pub(crate) fn forget_newest(&mut self) {
         self.newest = None;
     }

@@ -74,7 +74,8 @@ impl Initiator {
         self.conclusion == Some(Conclusion::Committed)
     }
 
-    /// Whether the call timed out without an outcome. If so, the initiator retries after the faults have stopped.
+    /// Whether the call timed out without an outcome. If so, the initiator retries after the faults have
+    /// stopped.
     pub(crate) fn lacks_outcome(&self) -> bool {
         matches!(
             self.conclusion,

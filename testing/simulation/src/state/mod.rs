@@ -1,5 +1,5 @@
-//! The state of the nodes, which [`World`](crate::world::World) holds. The modules `coordinator`, `log`, `participant` and `initiator`
-//! implement the nodes' behaviour.
+//! The state of the nodes, which [`World`](crate::world::World) holds. The modules `coordinator`, `log`,
+//! `participant` and `initiator` implement the nodes' behaviour.
 
 mod continuation;
 mod coordinator;

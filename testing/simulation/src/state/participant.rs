@@ -22,11 +22,13 @@ pub(crate) struct Participant {
     pub(crate) disks: Disks,
     /// Whether this generation's Started record is durable. Until then the participant refuses calls.
     pub(crate) is_serving: bool,
-    /// The registration witness: the participant's generation, and the journal's end position before the first unconfirmed generation.
+    /// The registration witness: the participant's generation, and the journal's end position before the
+    /// first unconfirmed generation.
     pub(crate) start: Witness,
     /// The generation of this process. `start` has an earlier one if the process continues a shared journal.
     pub(crate) process: Generation,
-    /// Whether this process continues the generation of a crashed one, and the cluster has not confirmed its address.
+    /// Whether this process continues the generation of a crashed one, and the cluster has not confirmed its
+    /// address.
     pub(crate) is_unlisted: bool,
     pub(crate) is_registered: bool,
     pub(crate) durable: DurableState,

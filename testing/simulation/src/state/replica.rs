@@ -68,8 +68,8 @@ pub(crate) struct LeaderState {
     pub(crate) barriers: Vec<Barrier>,
 }
 
-/// A read barrier: completes once a quorum has confirmed that this node was still the leader after the request arrived, and this node has
-/// applied all entries that were committed by then.
+/// A read barrier: completes once a quorum has confirmed that this node was still the leader after the
+/// request arrived, and this node has applied all entries that were committed by then.
 #[derive(Clone, Debug)]
 pub(crate) struct Barrier {
     pub(crate) round: u64,
@@ -140,7 +140,8 @@ impl Replica {
         self.entries.push_back(entry);
     }
 
-    /// The number of this leader's pending proposals that bind an idempotency key to a transaction that has yet to start.
+    /// The number of this leader's pending proposals that bind an idempotency key to a transaction that has
+    /// yet to start.
     pub(crate) fn count_pending_bindings(&self) -> u64 {
         let Role::Leader(leading) = &self.role else {
             return 0;
@@ -203,8 +204,8 @@ impl Replica {
             || (index <= self.durable && self.entry(index).is_some_and(|one| Rc::ptr_eq(one, entry)))
     }
 
-    /// Drops unsynced entries, except `keep` thousandths of them, and resets the table to the snapshot. Committed entries are
-    /// applied again. Returns the number of lost entries.
+    /// Drops unsynced entries, except `keep` thousandths of them, and resets the table to the snapshot.
+    /// Committed entries are applied again. Returns the number of lost entries.
     pub(crate) fn crash(&mut self, keep: u64) -> u64 {
         let tail = self.last_index().saturating_sub(self.durable);
         let kept = tail * keep / 1000;

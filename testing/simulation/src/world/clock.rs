@@ -26,7 +26,8 @@ impl Clock {
         self.offset_ms += by_ms;
     }
 
-    /// Corrects both clocks. The monotonic clock steps by its accumulated drift, which a real monotonic clock never does.
+    /// Corrects both clocks. The monotonic clock steps by its accumulated drift, which a real monotonic clock
+    /// never does.
     pub(crate) fn correct(&mut self) {
         *self = Self::default();
     }

@@ -90,7 +90,8 @@ impl World {
         self.queue.put(at, ScheduledEvent::Start { node, incarnation });
     }
 
-    /// Called when a sync completes. Returns true if the sync fails; the node then stops, and is restarted later.
+    /// Called when a sync completes. Returns true if the sync fails; the node then stops, and is restarted
+    /// later.
     pub(crate) fn sync_fails(&mut self, node: Node) -> bool {
         let host = self.hosts.get_mut(&node);
         let Some(down_ms) = host.and_then(|host| host.next_sync_fails.take()) else {
@@ -103,8 +104,9 @@ impl World {
         true
     }
 
-    /// The registration of a participant. If processes share its journal, each process has its own address. A process that continues its
-    /// predecessor's generation writes a journal record for its new address, and so registers with a later position.
+    /// The registration of a participant. If processes share its journal, each process has its own address. A
+    /// process that continues its predecessor's generation writes a journal record for its new address, and
+    /// so registers with a later position.
     pub(crate) fn registration(&self, index: usize) -> RegistryEntry {
         let (me, node) = (Node::Participant(index as u8), &self.participants[index]);
         let mut witness = node.start;

@@ -111,7 +111,8 @@ impl World {
         }
     }
 
-    /// Whether the fault has an immediate effect. A crash scheduled for a later step and a failed sync are counted later, when they occur.
+    /// Whether the fault has an immediate effect. A crash scheduled for a later step and a failed sync are
+    /// counted later, when they occur.
     fn has_immediate_effect(&self, fault_kind: &FaultKind) -> bool {
         let is_up = |node: &Node| self.incarnation(*node).1;
         match fault_kind {

@@ -1,6 +1,6 @@
-//! The end of a run, after the faults have stopped. Within a bound, every transaction has to finish, every initiator has to
-//! receive its outcome, and new transactions have to commit. Then balances are compared with the committed transactions, and
-//! the replicas' tables with each other.
+//! The end of a run, after the faults have stopped. Within a bound, every transaction has to finish, every
+//! initiator has to receive its outcome, and new transactions have to commit. Then balances are compared with
+//! the committed transactions, and the replicas' tables with each other.
 
 use std::rc::Rc;
 
@@ -15,10 +15,12 @@ use crate::state::{Coordinator, Initiator};
 
 /// Interval at which the final phase checks whether all work has finished.
 const POLL_INTERVAL: Time = 250 * MS;
-/// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the time for cluster time to
-/// catch up with an id that is ahead of it, because no leader takes over such a transaction before then.
+/// The time limit for the old transactions to finish. It covers the longest timeout of an initiator, plus the
+/// time for cluster time to catch up with an id that is ahead of it, because no leader takes over such a
+/// transaction before then.
 const OLD_TRANSACTION_LIMIT: Time = 150_000 * MS;
-/// The additional time limit for new transactions. In a slow cluster with a short voting phase, the first attempts may abort.
+/// The additional time limit for new transactions. In a slow cluster with a short voting phase, the first
+/// attempts may abort.
 const NEW_TRANSACTION_LIMIT: Time = 60_000 * MS;
 
 /// The progress of the final phase.
@@ -59,10 +61,11 @@ impl World {
         self.observer.record_event(&Event::Stuck { what });
     }
 
-    /// Called when no activity is left. Starts the next step of the final phase, and describes the condition that the step waits for.
-    /// Returns `None` if all steps are done.
+    /// Called when no activity is left. Starts the next step of the final phase, and describes the condition
+    /// that the step waits for. Returns `None` if all steps are done.
     fn start_next_final_step(&mut self) -> Option<String> {
-        // A refused retry does not reveal the outcome of an earlier, unanswered attempt, so some initiators retry more than once.
+        // A refused retry does not reveal the outcome of an earlier, unanswered attempt, so some initiators
+        // retry more than once.
         if self.initiators.iter().any(Initiator::lacks_outcome) {
             for index in 0..self.initiators.len() {
                 self.retry_call(index);
@@ -87,8 +90,9 @@ impl World {
         (!ends.all(|other| Some(other) == end)).then(|| "a replica is behind".to_owned())
     }
 
-    /// The kinds of new transactions that have not committed yet. Each spans all participants and changes nothing. The run needs new
-    /// transactions because even a cluster that refuses all new work can finish the old transactions.
+    /// The kinds of new transactions that have not committed yet. Each spans all participants and changes
+    /// nothing. The run needs new transactions because even a cluster that refuses all new work can finish
+    /// the old transactions.
     fn still_to_commit(&self) -> Vec<RequestKind> {
         let participants = 0..self.participants.len() as u8;
         let moves: Vec<_> = participants.map(|member| (member, Move::By(0))).collect();
@@ -108,8 +112,8 @@ impl World {
         kinds
     }
 
-    /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses all new transactions, because
-    /// their ids seem too far ahead (R7). Smaller clock skew remains (R8).
+    /// Corrects clocks that are days behind, as an operator would: a participant with such a clock refuses
+    /// all new transactions, because their ids seem too far ahead (R7). Smaller clock skew remains (R8).
     fn correct_lagging_clocks(&mut self) {
         let new = TransactionId::first_at(self.id_clocks(self.leader()).timestamp());
         for (index, participant) in self.participants.iter().enumerate() {
@@ -127,8 +131,8 @@ impl World {
         leader.unwrap_or(0)
     }
 
-    /// Starts a transaction outside of the schedule. The timestamp in its id follows cluster time, which may differ from
-    /// simulated time.
+    /// Starts a transaction outside of the schedule. The timestamp in its id follows cluster time, which may
+    /// differ from simulated time.
     fn begin_new(&mut self, kind: RequestKind) {
         let node = self.leader();
         let schedule = Rc::make_mut(&mut self.schedule);

@@ -39,8 +39,8 @@ pub(crate) struct World {
     pub(crate) observer: Observer,
     /// Whether faults are active.
     pub(crate) is_faulty: bool,
-    /// Whether leaders still record cluster time. They stop at the end of a run, so that the log quiesces and the replicas' tables can be
-    /// compared.
+    /// Whether leaders still record cluster time. They stop at the end of a run, so that the log quiesces and
+    /// the replicas' tables can be compared.
     pub(crate) is_time_recorded: bool,
     /// Set when everything has finished after the faults.
     pub(crate) is_over: bool,
@@ -117,7 +117,8 @@ impl World {
         world
     }
 
-    /// Generates ids from the initiators' clocks, with occasional clock skew. Interactive transactions have ids from coordinators.
+    /// Generates ids from the initiators' clocks, with occasional clock skew. Interactive transactions have
+    /// ids from coordinators.
     fn name_transactions(&mut self) {
         let schedule = Rc::clone(&self.schedule);
         for work in &schedule.works {
@@ -202,8 +203,8 @@ impl World {
         }
     }
 
-    /// How many times a node has started, and whether it is up. Unlike the generation, this count rises at each start, even if processes
-    /// share a journal.
+    /// How many times a node has started, and whether it is up. Unlike the generation, this count rises at
+    /// each start, even if processes share a journal.
     pub(crate) fn incarnation(&self, node: Node) -> (u32, bool) {
         let host = self.hosts.get(&node);
         host.map_or((0, true), |host| (host.incarnation, host.is_up))

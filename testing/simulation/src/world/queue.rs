@@ -99,8 +99,8 @@ pub(crate) enum Timer {
 /// Future events; simultaneous ones keep their insertion order.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
-    /// The time, sequence number and slot of each event. The events themselves stay in `events`, so that the heap moves only small
-    /// entries.
+    /// The time, sequence number and slot of each event. The events themselves stay in `events`, so that the
+    /// heap moves only small entries.
     heap: BinaryHeap<Reverse<(Time, u64, usize)>>,
     events: Vec<Option<ScheduledEvent>>,
     /// The unused indices of `events`.

@@ -42,7 +42,8 @@ pub(crate) fn unreadable() -> Unreadable {
     }
 }
 
-/// A message for each form of a mark: ids that are unique by themselves or within their source, and times that are current, old or missing.
+/// A message for each form of a mark: ids that are unique by themselves or within their source, and times
+/// that are current, old or missing.
 pub(crate) fn marked_messages(now: u64) -> Vec<Message> {
     let milliseconds = now * 1000;
     let with_time = format!(

@@ -1,5 +1,5 @@
-//! The service that wrote the data and that opens it. It uses only documented interfaces. Each of its effects is a row of the table
-//! `effects`, which has no key, so that a repeated effect shows.
+//! The service that wrote the data and that opens it. It uses only documented interfaces. Each of its effects
+//! is a row of the table `effects`, which has no key, so that a repeated effect shows.
 
 pub(crate) mod broker;
 pub(crate) mod http;

@@ -87,7 +87,8 @@ impl Order {
         format!("{} {} {verb}", self.member, self.item)
     }
 
-    /// Marks a message and sends one, so that a branch in doubt has locks in the tables of the inbox and the outbox.
+    /// Marks a message and sends one, so that a branch in doubt has locks in the tables of the inbox and the
+    /// outbox.
     async fn exchange_messages(&self, sql: &mut impl unanimo_messages::Sql) -> Result<(), BoxError> {
         Inbox::new(&self.member).once(sql, &message(&self.item)).await?;
         let event = Event {

@@ -24,7 +24,8 @@ pub(crate) struct Order {
     pub(crate) keys: Vec<String>,
 }
 
-/// With `FAILS` the charge of the order `charging` fails, and so does the refund of `refunding`, which cannot be delivered.
+/// With `FAILS` the charge of the order `charging` fails, and so does the refund of `refunding`, which cannot
+/// be delivered.
 fn checkout<C: Effects, const FAILS: bool>() -> Saga<C, Order> {
     Saga::new(SAGA)
         .step(Step::new("reserve", reserve::<C>).compensate(release::<C>))
@@ -74,7 +75,8 @@ async fn deliver<C: Effects>(sql: &mut C, order: &mut Order) -> Result<Progress,
     Ok(Progress::Done)
 }
 
-/// Begins a saga, and returns whether it is new. The order `waiting` needs a message; the others count as delivered.
+/// Begins a saga, and returns whether it is new. The order `waiting` needs a message; the others count as
+/// delivered.
 pub(crate) async fn begin<D: Connector>(database: &D, id: &str) -> bool {
     let order = Order {
         id: id.to_owned(),

@@ -1,4 +1,5 @@
-//! Messages, sagas and HTTP keys. The participants do not run here, so the tables are opened while branches in doubt have locks on them.
+//! Messages, sagas and HTTP keys. The participants do not run here, so the tables are opened while branches
+//! in doubt have locks on them.
 
 use unanimo_messages::saga::{Sagas, Status};
 use unanimo_messages::{

@@ -1,5 +1,5 @@
-//! Today's code opens what each release has stored, and continues its work. The tests read none of the libraries' tables, so they hold
-//! across any migration.
+//! Today's code opens what each release has stored, and continues its work. The tests read none of the
+//! libraries' tables, so they hold across any migration.
 
 mod messages;
 mod transactions;

@@ -59,7 +59,8 @@ async fn check(release: &str, cluster: &Cluster) {
     messages_of_branches_follow_the_decision(&postgres, &cluster.postgres, &MEMBERS[..2]).await;
     messages_of_branches_follow_the_decision(&mariadb, &cluster.mariadb, &MEMBERS[4..5]).await;
 
-    // The hold of an aborted order stays with its customer. One hold is ordered before the upgrade is finished, and one after it.
+    // The hold of an aborted order stays with its customer. One hold is ordered before the upgrade is
+    // finished, and one after it.
     let client = cluster.client();
     let mut later = Vec::new();
     for (item, hold) in [("before", "open"), ("after", "held-unvoted")] {
@@ -106,7 +107,8 @@ async fn commit(client: &Client, branches: Vec<(ParticipantId, Operation)>) {
     assert_eq!(decision.unwrap(), Decision::Commit);
 }
 
-/// Waits until a member has exactly the effects of the stored work, and of the `later` items and holds that were sold.
+/// Waits until a member has exactly the effects of the stored work, and of the `later` items and holds that
+/// were sold.
 async fn wait_for_effects(cluster: &Cluster, member: Member, later: &[(&str, &str)]) {
     let mut sold = SOLD.to_vec();
     sold.extend(later.iter().map(|(item, _)| item));

@@ -1,6 +1,7 @@
 //! Dumps a database with its prepared transactions.
 //!
-//! No query shows the rows of a prepared transaction. So the dump commits one after the other, and compares the rows before and after.
+//! No query shows the rows of a prepared transaction. So the dump commits one after the other, and compares
+//! the rows before and after.
 
 use std::collections::BTreeSet;
 
@@ -46,8 +47,8 @@ pub(super) async fn dump(server: &Server) -> String {
     parts.join(NEW_SESSION) + "\n"
 }
 
-/// A statement for each row, and for each advisory lock of a prepared transaction. The service's branches delete no rows, and update rows
-/// only on MariaDB.
+/// A statement for each row, and for each advisory lock of a prepared transaction. The service's branches
+/// delete no rows, and update rows only on MariaDB.
 async fn rows_and_locks(server: &Server) -> (BTreeSet<String>, BTreeSet<String>) {
     if let Server::Postgres(postgres) = server {
         let dump = pg_dump(postgres);

@@ -1,4 +1,5 @@
-//! Writes holds, and branches in doubt. Dropping a runtime kills the participants or the coordinator that it runs.
+//! Writes holds, and branches in doubt. Dropping a runtime kills the participants or the coordinator that it
+//! runs.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +61,8 @@ pub(super) fn write(cluster: &Cluster, own: &Runtime) -> BTreeMap<String, String
             let has_promised = async || one.participant.statistics().voted_yes == 1 + promises;
             wait_until("the promises", has_promised).await;
         }
-        // Replies share a stream, so the earlier votes have reached the coordinator when this transaction has committed.
+        // Replies share a stream, so the earlier votes have reached the coordinator when this transaction has
+        // committed.
         let last = submit("last", MEMBERS.map(|member| member.branch("last", 0)).to_vec());
         committed.push(last.await.unwrap());
     });

@@ -38,8 +38,8 @@ pub(super) fn of_member(
 fn needs_operator(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Option<Diagnosis> {
     use branch_status::State as Branch;
     let name = &member.participant;
-    // The participant's own report overrides an earlier error, because a wrong diagnosis does harm: its remedy, a manual change, would
-    // double the effects of a branch that is not set aside.
+    // The participant's own report overrides an earlier error, because a wrong diagnosis does harm: its
+    // remedy, a manual change, would double the effects of a branch that is not set aside.
     let is_set_aside = match member.branch.as_ref().map(v1::BranchStatus::state) {
         Some(Branch::SetAside) => true,
         None | Some(Branch::Unspecified | Branch::Unknown) => {
@@ -127,7 +127,8 @@ fn of_branch(
     ))
 }
 
-/// Diagnoses the last failed call of this transaction. Failed calls of other transactions count too, if they explain the wait.
+/// Diagnoses the last failed call of this transaction. Failed calls of other transactions count too, if they
+/// explain the wait.
 fn of_errors(
     known: &v1::TransactionStatus,
     member: &v1::MemberStatus,
@@ -141,8 +142,8 @@ fn of_errors(
         (failure, _) => (failure, member.last_error.as_str()),
     };
     match failure {
-        // A participant that describes its branch is reachable again. A timeout does not prove an outage, because the operation may just be
-        // slow.
+        // A participant that describes its branch is reachable again. A timeout does not prove an outage,
+        // because the operation may just be slow.
         Health::Unavailable if member.branch.is_none() && !error.starts_with("DeadlineExceeded") => {
             let if_gone = abort_reason(known).map_or_else(String::new, |_| {
                 format!(
@@ -165,8 +166,8 @@ fn of_errors(
     }
 }
 
-/// Whether failed calls of other transactions explain why `known` waits. While calls fail, the coordinator's circuit breaker holds back
-/// decisions, but not vote requests.
+/// Whether failed calls of other transactions explain why `known` waits. While calls fail, the coordinator's
+/// circuit breaker holds back decisions, but not vote requests.
 fn explains(
     health: &v1::ParticipantStatus,
     known: &v1::TransactionStatus,
@@ -191,7 +192,8 @@ fn of_silence(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Diagn
     )
 }
 
-/// Suffix for a remedy that states the time left until the voting deadline. Empty unless the transaction is voting.
+/// Suffix for a remedy that states the time left until the voting deadline. Empty unless the transaction is
+/// voting.
 fn deadline(known: &v1::TransactionStatus) -> String {
     match known.state() {
         State::Voting => format!(

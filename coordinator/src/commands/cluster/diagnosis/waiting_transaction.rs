@@ -90,8 +90,8 @@ fn of_members(known: &v1::TransactionStatus, participants: &[v1::ParticipantStat
     worst.map(|(_, diagnosis)| diagnosis)
 }
 
-/// Diagnoses an undecided transaction that the lost cluster may have committed: no deadline aborts it. `member` is the diagnosis of the
-/// member that it waits for.
+/// Diagnoses an undecided transaction that the lost cluster may have committed: no deadline aborts it.
+/// `member` is the diagnosis of the member that it waits for.
 fn of_lost_decision(known: &v1::TransactionStatus, member: Option<Diagnosis>) -> Diagnosis {
     let waits = member.map_or_else(String::new, |member| format!(": {}", member.explanation));
     Diagnosis::new(

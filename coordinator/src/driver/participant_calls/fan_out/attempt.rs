@@ -1,5 +1,5 @@
-//! One attempt of a call to a member: chooses the connection, builds the message, and evaluates the answer. First attempts and retries
-//! differ only in how they wait for the answer.
+//! One attempt of a call to a member: chooses the connection, builds the message, and evaluates the answer.
+//! First attempts and retries differ only in how they wait for the answer.
 
 use std::sync::Arc;
 
@@ -64,7 +64,8 @@ impl Attempt {
         participants.wrap_message(messages.build(&to.participant, &to.call), &self.span)
     }
 
-    /// Evaluates the answer. An acknowledged delivery releases its permit here, without waiting for the other members.
+    /// Evaluates the answer. An acknowledged delivery releases its permit here, without waiting for the other
+    /// members.
     pub(super) fn finish(
         self,
         participants: &Participants,

@@ -1,7 +1,7 @@
 //! Parallel calls to the members of one transaction.
 //!
-//! The first attempt of each call goes over the stream to the member, batched with the calls of other transactions. A failed call is
-//! retried individually, and the retry may be a unary call.
+//! The first attempt of each call goes over the stream to the member, batched with the calls of other
+//! transactions. A failed call is retried individually, and the retry may be a unary call.
 
 mod attempt;
 mod failed_calls;
@@ -15,8 +15,8 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use unanimo_core::{ParticipantId, TransactionInput};
-use unanimo_proto::exchange::{self, PendingCall};
 use unanimo_trace::Span;
+use unanimo_transport::exchange::{self, PendingCall};
 
 use self::attempt::{AddressedCall, Attempt, FailedAttempt};
 pub(crate) use self::failed_calls::FailedCalls;
@@ -27,15 +27,16 @@ use crate::driver::participant_calls::client::Participants;
 use crate::driver::participant_calls::failing_address::can_fail_over;
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
 
-/// The calls of one transaction. Dropping this cancels them: unsent calls are never sent, and replies are discarded.
+/// The calls of one transaction. Dropping this cancels them: unsent calls are never sent, and replies are
+/// discarded.
 pub(crate) struct FanOut {
     participants: Arc<Participants>,
     messages: Messages,
     replies: Arc<ReplySet>,
     /// The first attempts, indexed by the call numbers that `replies` assigns.
     pending: Vec<PendingCall<exchange::Participants>>,
-    /// Each resolves to the reply, or to None if a delivery is left to the sweep. The set is created at the first retry, because creating
-    /// it allocates.
+    /// Each resolves to the reply, or to None if a delivery is left to the sweep. The set is created at the
+    /// first retry, because creating it allocates.
     retries: Option<FuturesUnordered<BoxFuture<'static, Option<TransactionInput>>>>,
     /// Results of retries that were not taken yet.
     retried: Vec<TransactionInput>,

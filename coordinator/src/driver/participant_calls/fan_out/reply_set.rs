@@ -1,5 +1,5 @@
-//! Replies to the first attempts of parallel calls. The stream delivers them here directly, which is cheaper than a future for each call
-//! (decision 17). The notices of all attempts arrive here, too.
+//! Replies to the first attempts of parallel calls. The stream delivers them here directly, which is cheaper
+//! than a future for each call (decision 17). The notices of all attempts arrive here, too.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::TransactionInput;
 use unanimo_proto::ParticipantAnswer;
-use unanimo_proto::exchange::{self, Listener, NoticeHandler, PendingCall};
+use unanimo_transport::exchange::{self, Listener, NoticeHandler, PendingCall};
 
 use super::attempt::{AddressedCall, Attempt, FailedAttempt};
 use crate::driver::participant_calls::client::Participants;
@@ -136,8 +136,8 @@ impl ReplySet {
         self.lock().is_done()
     }
 
-    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Emptying it earlier could match a late reply to a
-    /// new call.
+    /// Empties the set for the calls of the next phase, if it [is done](Self::is_done). Emptying it earlier
+    /// could match a late reply to a new call.
     pub(super) fn reset_if_done(&self) -> bool {
         let mut state = self.lock();
         let is_done = state.is_done();

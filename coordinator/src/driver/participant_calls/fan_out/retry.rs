@@ -1,5 +1,5 @@
-//! Retries with backoff: a vote is requested until the voting deadline, a decision is delivered until it is acknowledged or left to the
-//! sweep.
+//! Retries with backoff: a vote is requested until the voting deadline, a decision is delivered until it is
+//! acknowledged or left to the sweep.
 
 use std::sync::Arc;
 
@@ -29,9 +29,9 @@ pub(super) struct Retry {
 }
 
 impl Retry {
-    /// Returns None if a delivery is left to the sweep. A Prepare is retried until the future is dropped at the end of the voting phase. An
-    /// error does not count as a No, because the member may have voted Yes in an earlier call and rejected only this one, for example after
-    /// its limits were lowered.
+    /// Returns None if a delivery is left to the sweep. A Prepare is retried until the future is dropped at
+    /// the end of the voting phase. An error does not count as a No, because the member may have voted Yes in
+    /// an earlier call and rejected only this one, for example after its limits were lowered.
     pub(super) async fn until_answered(
         self: Box<Self>,
         mut failed: Option<FailedAttempt>,
@@ -59,7 +59,8 @@ impl Retry {
                 }
             };
             self.report(&error, &mut has_logged_violation);
-            // The failure is not reported to the delivery window, because the participant may answer at another address.
+            // The failure is not reported to the delivery window, because the participant may answer at
+            // another address.
             if can_fail_over(&error) {
                 continue;
             }
@@ -85,7 +86,8 @@ impl Retry {
         }
     }
 
-    /// Makes one attempt. Skips a delivery if the participant's data is lost, because an operator has settled its branches.
+    /// Makes one attempt. Skips a delivery if the participant's data is lost, because an operator has settled
+    /// its branches.
     async fn attempt(&self, permit: Option<Permit>) -> Result<TransactionInput, FailedAttempt> {
         let (participants, messages, to) = (&*self.participants, &self.messages, &self.to);
         let is_skipped = match to.call {

@@ -4,7 +4,8 @@ use futures::TryStreamExt as _;
 
 use super::upgrade::{start_at_first_level, start_driver, stop};
 
-/// Concurrent backups are limited, because a running backup pins a snapshot on disk, and its receiver may hang.
+/// Concurrent backups are limited, because a running backup pins a snapshot on disk, and its receiver may
+/// hang.
 #[tokio::test]
 async fn concurrent_backups_are_limited() {
     let replica = start_at_first_level(5000).await;

@@ -92,7 +92,8 @@ async fn a_dead_learner_is_removed_and_can_be_added_again() {
         matches!(added, Err(MembershipError::CatchingUp { node: NodeId(2) })),
         "{added:?}"
     );
-    // A learner that is installing a snapshot also sends no Raft replies. Its process still answers, so it must not be removed.
+    // A learner that is installing a snapshot also sends no Raft replies. Its process still answers, so it
+    // must not be removed.
     for (is_dead, left) in [(false, 2), (true, 1)] {
         let removed = replica.remove_dead_learner(NodeId(2), ready(is_dead)).await;
         assert_eq!(removed.unwrap(), is_dead);
@@ -139,7 +140,8 @@ async fn an_interrupted_membership_change_is_finished() {
     let nodes = [(2, BasicNode::new(&address))].into();
     let followed = raft.change_membership(ChangeMembers::AddNodes(nodes), true).await;
     followed.unwrap();
-    // openraft runs both steps of a joint-consensus change in one call. This cancels the call between the steps.
+    // openraft runs both steps of a joint-consensus change in one call. This cancels the call between the
+    // steps.
     tokio::select! {
         biased;
         _ = cluster.nodes[&1].until("between the steps", |status| status.changing) => {}
@@ -268,7 +270,8 @@ impl DiskFile for HookedFile {
     }
 }
 
-/// An id counts as used if the log is purged while it is being searched, because a purged entry may have promoted the learner to a voter.
+/// An id counts as used if the log is purged while it is being searched, because a purged entry may have
+/// promoted the learner to a voter.
 #[tokio::test]
 async fn an_id_is_not_reused_if_the_log_is_purged_during_the_search() {
     let (mut options, mut parts) =

@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use unanimo_core::table::{Command, CommandResult};
 use unanimo_journal::{DiskExecutor, Options, RealDisk};
 use unanimo_proto::internal::raft_server::RaftServer;
-use unanimo_proto::transport::{Keepalive, TcpConnector};
 use unanimo_table::{SledOptions, SledTable, Table, TableError};
+use unanimo_transport::{Keepalive, TcpConnector};
 
 use super::faulty_service::{FaultyService, ServiceFaults};
 use crate::raft::tests::fixture::{cluster_id, contents};
@@ -109,7 +109,7 @@ impl Site {
             None => rebind(&self.address).await,
         };
         let stop = CancellationToken::new();
-        let limit = unanimo_proto::transport::MAX_MESSAGE_BYTES;
+        let limit = unanimo_transport::MAX_MESSAGE_BYTES;
         let (listener, stopped) = (TcpListenerStream::new(listener), stop.clone().cancelled_owned());
         let mut server = Keepalive::default().server();
         let service =

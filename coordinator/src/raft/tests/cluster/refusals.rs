@@ -8,8 +8,8 @@ use openraft::raft::VoteRequest;
 use openraft::{BasicNode, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use tokio::time::timeout;
 use unanimo_core::table::{ClusterIdentity, Command, Level, Setting};
-use unanimo_proto::transport::{Connector as _, TcpConnector};
 use unanimo_proto::{ErrorReason, internal as wire, reason_of};
+use unanimo_transport::{Connector as _, TcpConnector};
 
 use super::node::{Cluster, DEADLINE, Site};
 use crate::raft::adapter::type_config::Vote;
@@ -91,7 +91,8 @@ async fn messages_for_another_node_or_cluster_are_refused() {
     cluster.stop_all().await;
 }
 
-/// Two clusters that were restored from one backup have the same name, and may have the same node ids and terms.
+/// Two clusters that were restored from one backup have the same name, and may have the same node ids and
+/// terms.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_of_another_cluster_of_the_same_name_is_refused() {
     let mut other = Cluster::form(1, |_| ()).await;

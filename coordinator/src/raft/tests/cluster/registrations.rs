@@ -33,8 +33,8 @@ async fn a_cancelled_registration_counts_against_the_limit() {
     driver.register(register_message("known"), None).await.unwrap();
     let mut cancelled = Box::pin(driver.register(register_message("cancelled"), None));
     assert!(poll!(&mut cancelled).is_pending());
-    // `cancelled` proposes a no-op barrier before it counts the participants. Registering `known` again waits for the barrier, because
-    // proposals are applied in order.
+    // `cancelled` proposes a no-op barrier before it counts the participants. Registering `known` again waits
+    // for the barrier, because proposals are applied in order.
     driver.register(register_message("known"), None).await.unwrap();
     let proposal_guard = replica.shared.proposal_lock.write().await;
     // `cancelled` counts the participants, and proposes its registration.

@@ -145,7 +145,8 @@ async fn leadership_is_transferred() {
     cluster.stop_all().await;
 }
 
-/// Confirmed proposals are applied and refused ones are not. If the outcome is unknown, all nodes still agree.
+/// Confirmed proposals are applied and refused ones are not. If the outcome is unknown, all nodes still
+/// agree.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proposals_in_flight_at_a_leader_stop_are_applied_or_unknown() {
     let mut cluster = Cluster::form(3, |_| ()).await;
@@ -233,7 +234,8 @@ async fn a_follower_that_lacks_purged_entries_gets_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_snapshot_suffices_although_its_transfer_outlasts_the_retained_entries() {
-    /// Proposes more entries than the log retains, takes a snapshot, and waits until the earlier entries are purged.
+    /// Proposes more entries than the log retains, takes a snapshot, and waits until the earlier entries are
+    /// purged.
     async fn outrun(leader: &RunningNode) {
         let before = leader.replica.status().snapshot.unwrap_or(10);
         for number in 0..30 {
@@ -272,7 +274,8 @@ async fn one_snapshot_suffices_although_its_transfer_outlasts_the_retained_entri
     cluster.stop_all().await;
 }
 
-/// R12: a key keeps its transaction after a change of leader, even if the new leader got the key from a snapshot.
+/// R12: a key keeps its transaction after a change of leader, even if the new leader got the key from a
+/// snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_restored_from_a_snapshot_has_the_keys_of_undecided_transactions() {
     let mut cluster = Cluster::form(3, small_snapshots).await;
@@ -420,7 +423,8 @@ async fn calls_to_a_dead_node_back_off() {
     }
     let seconds = begun.elapsed().as_secs_f64();
     let calls = calls.load(Ordering::Relaxed) as f64;
-    // The bound allows ten heartbeats a second, plus replication with backoff. A hot loop would make tens of thousands of calls.
+    // The bound allows ten heartbeats a second, plus replication with backoff. A hot loop would make tens of
+    // thousands of calls.
     assert!(calls < 60.0 + 60.0 * seconds, "{calls} calls in {seconds} s");
     stub_server.abort();
     cluster.stop_all().await;

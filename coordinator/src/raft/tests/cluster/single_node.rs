@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 use unanimo_journal::{Options, RealDisk, SimulatedDisk, UnsyncedLoss};
-use unanimo_proto::transport::TcpConnector;
 use unanimo_table::{Batch, MemoryTable, Table as _};
+use unanimo_transport::TcpConnector;
 
 use super::node::DEADLINE;
 use crate::raft::table::layout::unended_key;
@@ -126,7 +126,8 @@ async fn a_failed_read_of_the_table_stops_the_replica() {
     }
 }
 
-/// The table may reach the disk before the log. Such a table is kept, and the log resumes after the table's position.
+/// The table may reach the disk before the log. Such a table is kept, and the log resumes after the table's
+/// position.
 #[tokio::test]
 async fn a_table_ahead_of_the_log_is_kept() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());

@@ -9,8 +9,8 @@ use openraft::{BasicNode, RaftNetworkFactory as _, RaftNetworkV2 as _};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status};
 use unanimo_core::table::Level;
-use unanimo_proto::transport::{Connector as _, TcpConnector};
 use unanimo_proto::{ErrorReason, internal as wire, reason_of};
+use unanimo_transport::{Connector as _, TcpConnector};
 use wire::raft_client::RaftClient;
 
 use super::node::{Cluster, DEADLINE, RunningNode, Site};
@@ -72,7 +72,8 @@ impl MovedMember {
         }
     }
 
-    /// Starts the copy. The only other running node is a new leader, elected after the moved member was stopped.
+    /// Starts the copy. The only other running node is a new leader, elected after the moved member was
+    /// stopped.
     async fn start_stale_copy(&mut self) -> RunningNode {
         self.cluster.stop(self.moved).await;
         let next = 6 - self.moved - self.leader;

@@ -83,7 +83,8 @@ async fn a_transfer_to_itself_or_to_a_node_that_cannot_lead_changes_nothing() {
         matches!(stranger, Err(MembershipError::NoMember { node: NodeId(9) })),
         "{stranger:?}"
     );
-    // A transfer to a dead node. Without node 2 there is no quorum, but the leader still leads once node 2 is back.
+    // A transfer to a dead node. Without node 2 there is no quorum, but the leader still leads once node 2 is
+    // back.
     cluster.stop(2).await;
     let dead = timeout(DEADLINE, leader.transfer_leader(NodeId(2)))
         .await

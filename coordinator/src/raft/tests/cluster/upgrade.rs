@@ -15,8 +15,8 @@ use unanimo_core::table::{
 use unanimo_core::{AbortReason, Decision, Members, Timestamp, TransactionId};
 use unanimo_journal::SimulatedDisk;
 use unanimo_proto::RegisterMessage;
-use unanimo_proto::transport::{Clock as _, SystemClock, TcpConnector};
 use unanimo_table::MemoryTable;
+use unanimo_transport::{Clock as _, SystemClock, TcpConnector};
 
 use super::node::DEADLINE;
 use super::single_node::{single_node_parts, start_leader, start_single_node};
@@ -82,7 +82,8 @@ async fn list_silent_node(replica: &Replica) {
     listed.await.unwrap();
 }
 
-/// The leader of a new cluster proposes its settings once all members have reported their levels, and accepts transactions meanwhile.
+/// The leader of a new cluster proposes its settings once all members have reported their levels, and accepts
+/// transactions meanwhile.
 #[tokio::test]
 async fn a_new_cluster_with_a_silent_member_accepts_transactions() {
     let (log, table, snapshots) = (SimulatedDisk::new(), MemoryTable::new(), SimulatedDisk::new());

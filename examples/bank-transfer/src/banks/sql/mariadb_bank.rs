@@ -1,4 +1,5 @@
-//! The bank on MariaDB or MySQL: the operations of [`Bank`](crate::Bank) as reservations. `schema_mariadb.sql` has its tables.
+//! The bank on MariaDB or MySQL: the operations of [`Bank`](crate::Bank) as reservations.
+//! `schema_mariadb.sql` has its tables.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +16,7 @@ use unanimo_participant::{
     BindingTable, Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
     Settlement,
 };
-use unanimo_proto::transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock};
 
 use crate::banks::audit_locks::{AuditLocks, wait_for_cut};
 use crate::banks::bank::TRANSFER_TIMEOUT;
@@ -26,8 +27,8 @@ use crate::{AccountId, BankName, Cents, Operation, Refusal};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Deadlock timeout: an audit votes No after waiting this long, because a transfer prepared here may be waiting for the audit at the other
-/// bank.
+/// Deadlock timeout: an audit votes No after waiting this long, because a transfer prepared here may be
+/// waiting for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -40,8 +41,8 @@ const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
 pub(crate) struct MariaDbBank {
     reservations: Reservations<Accounts>,
     url: String,
-    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves as the audit lock. The gate
-    /// alone would be correct, but transfers would have to poll it.
+    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves
+    /// as the audit lock. The gate alone would be correct, but transfers would have to poll it.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -80,7 +81,8 @@ impl MariaDbBank {
         }
     }
 
-    /// Publishes the cut in the database. Until the audit times out, all processes of the bank refuse transfers that started after the cut.
+    /// Publishes the cut in the database. Until the audit times out, all processes of the bank refuse
+    /// transfers that started after the cut.
     async fn announce(&self, cut: Timestamp) -> Result<(), mysql_async::Error> {
         let mut connection = Conn::from_url(&self.url).await?;
         // The server may have autocommit disabled by default.
@@ -93,8 +95,8 @@ impl MariaDbBank {
         connection.disconnect().await
     }
 
-    /// Prepares the operation as a reservation, with retries until the deadline: the server may be restarting, an audit at another process
-    /// may hold the gate, or prepared transfers may block an audit.
+    /// Prepares the operation as a reservation, with retries until the deadline: the server may be
+    /// restarting, an audit at another process may hold the gate, or prepared transfers may block an audit.
     async fn reserve(
         &self,
         transaction: TransactionId,
@@ -293,8 +295,8 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
         let Some(balance) = balance.and_then(Cents::new) else {
             return Ok(Vote::no(Refusal::UnknownAccount { account }.to_string()));
         };
-        // Credits take no hold, so several prepared credits together can still exceed the maximum. That requires more than
-        // `Cents::MAX` in both banks together, or credits without a debit.
+        // Credits take no hold, so several prepared credits together can still exceed the maximum. That
+        // requires more than `Cents::MAX` in both banks together, or credits without a debit.
         if balance.checked_add(amount).is_none() {
             return Ok(Vote::no(Refusal::BalanceTooLarge { account, amount }.to_string()));
         }
@@ -305,7 +307,8 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
     Ok(Vote::Yes)
 }
 
-/// Reads the sum of all accounts if no transfer is prepared, and blocks new transfers until the audit's decision.
+/// Reads the sum of all accounts if no transfer is prepared, and blocks new transfers until the audit's
+/// decision.
 async fn audit(sql: &mut Sql) -> Result<Vote, BoxError> {
     let gate = "select audit from gate for update";
     let audit: Option<Option<String>> = sql.query_first(gate).await?;
@@ -334,8 +337,8 @@ async fn forget_transfer(sql: &mut Sql, transaction: String) -> Result<(), BoxEr
     Ok(sql.exec_drop(delete, (transaction,)).await?)
 }
 
-/// The accounts of an operation, each with the amounts to add to `balance_cents` and to subtract from `held_cents`. Sorted, because two
-/// transfers between the same accounts would deadlock otherwise.
+/// The accounts of an operation, each with the amounts to add to `balance_cents` and to subtract from
+/// `held_cents`. Sorted, because two transfers between the same accounts would deadlock otherwise.
 fn changes(operation: Operation) -> Vec<(AccountId, i64, i64)> {
     let amount = operation.amount().get().cast_signed();
     let debited = operation.debited().map(|account| (account, -amount, amount));

@@ -29,8 +29,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A bank whose accounts are in PostgreSQL.
 pub(crate) struct PostgresBank {
     postgres: Postgres,
-    /// Audits that hold or wait for the table lock. The table lock alone would be correct, but most audits would deadlock across banks: the
-    /// audit waits here for a prepared transfer, which waits for the audit at the other bank.
+    /// Audits that hold or wait for the table lock. The table lock alone would be correct, but most audits
+    /// would deadlock across banks: the audit waits here for a prepared transfer, which waits for the audit
+    /// at the other bank.
     audits: Mutex<AuditLocks>,
     audit_ended: Notify,
 }
@@ -198,8 +199,8 @@ async fn move_money(sql: &Sql, operation: Operation) -> Result<Vote, BoxError> {
     changes.sort_unstable();
     for (account, change) in changes {
         let Some(account) = account else { continue };
-        // Advisory locks are granted in arrival order. With row locks alone, transfers on a busy account would starve for seconds, and keep
-        // the other bank in doubt.
+        // Advisory locks are granted in arrival order. With row locks alone, transfers on a busy account
+        // would starve for seconds, and keep the other bank in doubt.
         let update = "update accounts set balance_cents = balance_cents + $2 \
                       from pg_advisory_xact_lock(hashtextextended($1, 0)) \
                       where account = $1 and balance_cents + $2 >= 0";
@@ -225,7 +226,8 @@ async fn check(sql: &Sql, account: AccountId, at_least: Cents) -> Result<Vote, B
     }
 }
 
-/// Reads the sum of all accounts. The table lock waits for prepared transfers, blocks new ones, and is held until the decision.
+/// Reads the sum of all accounts. The table lock waits for prepared transfers, blocks new ones, and is held
+/// until the decision.
 async fn audit(sql: &Sql) -> Result<Vote, BoxError> {
     // Shorter than the lock timeout of transfers, so that the audit fails first.
     let lock = "set local lock_timeout = '250ms'; lock table accounts in share mode";
@@ -263,13 +265,14 @@ mod tests {
     use crate::database::{Database, Product};
     use unanimo_core::Timestamp;
     use unanimo_postgres::PostgresOptions;
-    use unanimo_proto::transport::{Clock as _, SystemClock};
+    use unanimo_transport::{Clock as _, SystemClock};
 
     fn transaction(number: u64) -> TransactionId {
         TransactionId::new(Timestamp::from_unix_ms(number), 0)
     }
 
-    /// Runs an operation, and commits it if the bank votes Yes. Returns `committed`, or the vote if it is not Yes.
+    /// Runs an operation, and commits it if the bank votes Yes. Returns `committed`, or the vote if it is not
+    /// Yes.
     async fn answer(bank: &PostgresBank, number: u64, request: BankRequest) -> String {
         let transaction = transaction(number);
         let prepared = bank.prepare(transaction, request.encode()).await.unwrap();

@@ -23,7 +23,8 @@ pub(super) struct Layout {
 impl Layout {
     /// Reads lines up to and including the header. `None` if the file has no rows.
     pub(super) fn read(lines: &mut Lines<impl Read>) -> Result<Option<Self>, InputError> {
-        // The row that the error shows: the one with the most column names or, if no row has any, the first transfer.
+        // The row that the error shows: the one with the most column names or, if no row has any, the first
+        // transfer.
         let mut shown: Option<(usize, u64, String)> = None;
         while let Some((row, line)) = lines.next()? {
             if let Some(layout) = Self::of_header(line) {
@@ -36,7 +37,8 @@ impl Layout {
             {
                 shown = Some((names, row, shortened(line.trim_ascii())));
             }
-            // A title above the header is skipped, but a transfer there is an error, because skipping it would lose it.
+            // A title above the header is skipped, but a transfer there is an error, because skipping it
+            // would lose it.
             if is_transfer || row > MAX_ROWS_ABOVE {
                 break;
             }
@@ -84,8 +86,8 @@ impl Layout {
             return Err(RowProblem::OpenQuote);
         }
         let record = fields(line, self.separator).ok_or(RowProblem::OpenQuote)?;
-        // A row may be shorter than the header, because spreadsheets omit trailing empty values. It must not be longer, because the extra
-        // value may be half of a number that was split at its decimal comma.
+        // A row may be shorter than the header, because spreadsheets omit trailing empty values. It must not
+        // be longer, because the extra value may be half of a number that was split at its decimal comma.
         if record.len() > self.columns || self.indexes.iter().any(|index| *index >= record.len()) {
             return Err(RowProblem::Columns {
                 found: record.len(),
@@ -126,8 +128,8 @@ fn words(line: &[u8]) -> impl Iterator<Item = &[u8]> {
         .map(<[u8]>::trim_ascii)
 }
 
-/// Splits a row into its values. `None` if the row is really several CSV records, which happens when stray quotes inside unquoted values
-/// make separate lines look like one row.
+/// Splits a row into its values. `None` if the row is really several CSV records, which happens when stray
+/// quotes inside unquoted values make separate lines look like one row.
 fn fields(line: &[u8], separator: u8) -> Option<ByteRecord> {
     if !line.contains(&b'"') {
         // Fast path for nearly all lines: a CSV reader for each line would be many times slower.
@@ -153,7 +155,8 @@ fn fields(line: &[u8], separator: u8) -> Option<ByteRecord> {
     (!has_more).then_some(record)
 }
 
-/// Removes spaces before opening quotes, because the CSV reader recognises an opening quote only as the first byte of a value.
+/// Removes spaces before opening quotes, because the CSV reader recognises an opening quote only as the first
+/// byte of a value.
 fn without_spaces_before_quotes(line: &[u8], separator: u8) -> Vec<u8> {
     let mut tidy = Vec::with_capacity(line.len());
     for byte in line {

@@ -1,7 +1,7 @@
 //! Reads the lines of a file as UTF-8, whatever its encoding.
 //!
-//! Recognises byte-order marks, UTF-16 with and without one, and all line endings. Other encodings cannot be detected; their bytes
-//! are passed on, and matter only within a transfer's values.
+//! Recognises byte-order marks, UTF-16 with and without one, and all line endings. Other encodings cannot be
+//! detected; their bytes are passed on, and matter only within a transfer's values.
 
 use std::io::{BufRead as _, BufReader, Chain, Cursor, ErrorKind, Read};
 
@@ -56,8 +56,8 @@ impl<R: Read> Lines<R> {
         Ok(self.append_line()?.then_some((self.row, &self.text)))
     }
 
-    /// The next row and the number of its first line. A row has several lines if a quoted value contains line breaks, or a quote
-    /// is not closed.
+    /// The next row and the number of its first line. A row has several lines if a quoted value contains line
+    /// breaks, or a quote is not closed.
     pub(super) fn next_row(&mut self) -> Result<Option<(u64, &[u8])>, InputError> {
         self.text.clear();
         if !self.append_line()? {

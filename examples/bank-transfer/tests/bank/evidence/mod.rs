@@ -35,9 +35,9 @@ pub(crate) fn busy() -> Decision {
     })
 }
 
-/// Evidence of a correct run. Each bank opens two accounts of 100 cents. Of three transfers of 10 cents, the first commits between the
-/// banks, the second commits within the north bank, and the third, between the banks, aborts. One audit commits and reads 400 cents;
-/// another aborts after the north bank has prepared it.
+/// Evidence of a correct run. Each bank opens two accounts of 100 cents. Of three transfers of 10 cents, the
+/// first commits between the banks, the second commits within the north bank, and the third, between the
+/// banks, aborts. One audit commits and reads 400 cents; another aborts after the north bank has prepared it.
 pub(crate) fn evidence() -> Evidence {
     let accounts = ["north-000001", "north-000002", "south-000001", "south-000002"].map(id);
     let opening: BTreeMap<AccountId, Cents> = accounts

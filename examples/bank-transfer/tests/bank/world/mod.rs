@@ -100,7 +100,8 @@ impl World {
         let bank = self.bank.clone();
         let mut preparing = pin!(bank.prepare(tx(number), operation.clone()));
         let prepared = preparing.as_mut().now_or_never().unwrap_or_else(|| {
-            // The prepare is waiting for a credit, which can be spent only after a checkpoint has made it durable.
+            // The prepare is waiting for a credit, which can be spent only after a checkpoint has made it
+            // durable.
             self.checkpoint();
             preparing.now_or_never().unwrap()
         });

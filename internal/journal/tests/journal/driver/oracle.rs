@@ -111,8 +111,8 @@ impl Oracle {
         self.check_reads(driver, context);
     }
 
-    /// Checks that the replayed records are those that were neither truncated nor released. Released records may also be replayed, as long
-    /// as the replay has no gap.
+    /// Checks that the replayed records are those that were neither truncated nor released. Released records
+    /// may also be replayed, as long as the replay has no gap.
     fn check_records(&self, replayed: &Records, context: &str) {
         let live = self.live();
         let missing = live.len().saturating_sub(replayed.len());

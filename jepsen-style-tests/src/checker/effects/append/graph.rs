@@ -26,11 +26,13 @@ pub(super) struct Edge {
     pub(super) value: u64,
 }
 
-/// The dependency graph. Finding cycles takes linear time; the extra search that distinguishes G-single from G2 has a step budget.
+/// The dependency graph. Finding cycles takes linear time; the extra search that distinguishes G-single from
+/// G2 has a step budget.
 pub(super) struct Graph {
     /// Sorted by source.
     edges: Vec<Edge>,
-    /// For each node, the index of its first edge in `edges`. A final extra element holds the number of edges.
+    /// For each node, the index of its first edge in `edges`. A final extra element holds the number of
+    /// edges.
     starts: Vec<usize>,
     /// Number of visited edges.
     pub(super) steps: u64,
@@ -72,8 +74,8 @@ impl Graph {
         self.edges.len()
     }
 
-    /// Strongly connected components with more than one node, by Tarjan's algorithm. Iterative, because recursion over a long history would
-    /// overflow the stack.
+    /// Strongly connected components with more than one node, by Tarjan's algorithm. Iterative, because
+    /// recursion over a long history would overflow the stack.
     pub(super) fn components(&mut self, follow: DependencyKinds<'_>) -> Vec<Vec<u32>> {
         const NEW: u32 = u32::MAX;
         let nodes = self.nodes();
@@ -143,8 +145,8 @@ impl Graph {
             .copied()
     }
 
-    /// A shortest path between two nodes, or from a node to itself, that stays inside the sorted set `within`. None if there is no such
-    /// path, or if the search visits more than `most` edges.
+    /// A shortest path between two nodes, or from a node to itself, that stays inside the sorted set
+    /// `within`. None if there is no such path, or if the search visits more than `most` edges.
     pub(super) fn shortest_path(
         &mut self,
         from: u32,

@@ -27,7 +27,8 @@ pub(super) struct Read<'a> {
     pub(super) values: &'a [u64],
     /// Length of the prefix before the transaction's own appends.
     pub(super) others: usize,
-    /// Number of values that the transaction appended to this list before the read. The read has to include them.
+    /// Number of values that the transaction appended to this list before the read. The read has to include
+    /// them.
     own_before: usize,
 }
 
@@ -44,7 +45,8 @@ pub(super) struct Lists<'a> {
     pub(super) orders: Vec<&'a [u64]>,
     /// The transaction and list of each appended value.
     writers: BTreeMap<u64, (u32, u32)>,
-    /// Values that were appended more than once. Their writer is ambiguous, so no dependency is derived from them.
+    /// Values that were appended more than once. Their writer is ambiguous, so no dependency is derived from
+    /// them.
     ambiguous: BTreeSet<u64>,
 }
 
@@ -93,7 +95,8 @@ impl<'a> Lists<'a> {
         lists.find_writers();
         lists.find_ends(case, findings);
         lists.find_orders();
-        // A transaction whose appends were observed has committed, even if its client received no outcome, so its reads count too.
+        // A transaction whose appends were observed has committed, even if its client received no outcome, so
+        // its reads count too.
         lists.commit_observed_transactions();
         lists.find_orders();
         lists
@@ -246,7 +249,8 @@ impl<'a> Lists<'a> {
                 read.values
             );
             findings.violate("incompatible_order", what, line);
-            // `judge_order` checked only the list's order for aborted values. A read that diverges from that order needs its own check.
+            // `judge_order` checked only the list's order for aborted values. A read that diverges from that
+            // order needs its own check.
             for value in read.values {
                 if let Some(writer) = self.writer(read.list, *value)
                     && self.txns[writer as usize].outcome == LikelyOutcome::Aborted
@@ -271,7 +275,8 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Checks internal consistency: a transaction reads its own appends, and its reads of other transactions' appends are repeatable.
+    /// Checks internal consistency: a transaction reads its own appends, and its reads of other transactions'
+    /// appends are repeatable.
     fn judge_own(&self, txn: &Txn<'_>, findings: &mut Findings) {
         let mut seen: BTreeMap<u32, &[u64]> = BTreeMap::new();
         let none = Vec::new();
@@ -344,7 +349,8 @@ fn of_known<'a>(
     let first: &Attempt<'a> = transaction.attempts.first()?;
     let committed = |attempt: &&Attempt<'_>| matches!(attempt.decision(), Some((DecisionKind::Commit, _)));
     let answered = transaction.attempts.iter().find(committed);
-    // If a request was reported as committed, only its steps count. Otherwise any distinct request under this id may have run.
+    // If a request was reported as committed, only its steps count. Otherwise any distinct request under this
+    // id may have run.
     let requests = match answered {
         Some(attempt) => vec![attempt.call().steps()],
         None => transaction.requests(),

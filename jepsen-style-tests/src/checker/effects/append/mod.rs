@@ -1,10 +1,11 @@
-//! Isolation of transactions on lists, after Elle: appended values are unique, so each list shows the order of its writes and
-//! the writes that each reader observed.
+//! Isolation of transactions on lists, after Elle: appended values are unique, so each list shows the order
+//! of its writes and the writes that each reader observed.
 //!
-//! The order of each list implies dependencies between transactions: ww (appended next), wr (read an append), rw (did not see
-//! an append). A real-time edge orders two transactions if the first completed before the second started. The stores promise strict
-//! serializability, so the graph must have no cycle. A cycle is named after its kinds of edges: G0 has only ww, G1c also has wr, G-single
-//! has one rw, and G2 has several. A name gets the suffix `-realtime` if the cycle needs a real-time edge. The checker reports one cycle of
+//! The order of each list implies dependencies between transactions: ww (appended next), wr (read an append),
+//! rw (did not see an append). A real-time edge orders two transactions if the first completed before the
+//! second started. The stores promise strict serializability, so the graph must have no cycle. A cycle is
+//! named after its kinds of edges: G0 has only ww, G1c also has wr, G-single has one rw, and G2 has several.
+//! A name gets the suffix `-realtime` if the cycle needs a real-time edge. The checker reports one cycle of
 //! the worst kind for each strongly connected component, and describes its edges.
 
 mod graph;
@@ -128,7 +129,8 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
             let order = lists.orders[read.list as usize];
             if order.starts_with(seen)
                 && let Some(next) = order.get(seen.len())
-                // If the reader has seen `next` already, the value is a duplicate, which is reported separately.
+                // If the reader has seen `next` already, the value is a duplicate, which is reported
+                // separately.
                 && !seen.contains(next)
                 && let Some(writer) = committed(read.list, *next)
             {
@@ -139,8 +141,8 @@ fn edges(lists: &Lists<'_>) -> Vec<Edge> {
     edges
 }
 
-/// Adds real-time dependencies. To keep the number of edges linear, they run through a chain of extra nodes, one for each completion.
-/// Returns the number of added nodes.
+/// Adds real-time dependencies. To keep the number of edges linear, they run through a chain of extra nodes,
+/// one for each completion. Returns the number of added nodes.
 fn add_real_time_edges(lists: &Lists<'_>, edges: &mut Vec<Edge>) -> usize {
     let mut lines: Vec<(u64, bool, u32)> = Vec::new();
     for (number, txn) in lists
@@ -230,7 +232,8 @@ fn search(graph: &mut Graph, lists: &Lists<'_>, findings: &mut Findings) {
     }
 }
 
-/// Searches for a cycle with exactly one rw edge, which distinguishes G-single from G2. Gives up when `graph.steps` reaches `step_limit`.
+/// Searches for a cycle with exactly one rw edge, which distinguishes G-single from G2. Gives up when
+/// `graph.steps` reaches `step_limit`.
 fn find_single_rw_cycle(
     graph: &mut Graph,
     component: &[u32],

@@ -309,8 +309,8 @@ fn append_applies_to_histories_with_appends() {
     assert!(Append.applies(&sequential(vec![vec![append("p1/x", 1)]]).case()));
 }
 
-/// Transactions that each read a list and append to it; every list ends with eight values. With `wrong`, every reader misses
-/// the last value.
+/// Transactions that each read a list and append to it; every list ends with eight values. With `wrong`,
+/// every reader misses the last value.
 fn long(transactions: u64, wrong: bool) -> SyntheticRun {
     let mut run = SyntheticRun::new();
     for value in 0..transactions {
@@ -330,7 +330,8 @@ fn long(transactions: u64, wrong: bool) -> SyntheticRun {
     run
 }
 
-/// Counts search steps instead of measuring time, which depends on the machine. A step takes a few nanoseconds.
+/// Counts search steps instead of measuring time, which depends on the machine. A step takes a few
+/// nanoseconds.
 #[test]
 fn the_search_takes_linear_time() {
     for wrong in [false, true] {

@@ -32,7 +32,8 @@ const UNBOUND: &str = "the connection string has channel_binding=require, but th
 type EndPoint = Option<Vec<u8>>;
 
 impl Replication {
-    /// Connects to the first host in `config`. Refuses a read-only server if the connection string has `target_session_attrs=read-write`.
+    /// Connects to the first host in `config`. Refuses a read-only server if the connection string has
+    /// `target_session_attrs=read-write`.
     pub async fn connect(config: &Config, tls: Option<&ClientConfig>) -> Result<Self, BoxError> {
         let socket = open(config).await?;
         let name = match config.get_hosts().first() {
@@ -178,7 +179,8 @@ fn choose_mechanism(
         )),
         _ if wanted == ChannelBinding::Require => Err(UNBOUND.into()),
         _ if !offers(sasl::SCRAM_SHA_256) => Err("the server does not offer SCRAM-SHA-256".into()),
-        // Tells the server that the client could bind, so that it detects a mechanism that was removed on the way.
+        // Tells the server that the client could bind, so that it detects a mechanism that was removed on the
+        // way.
         Some(_) => Ok((sasl::SCRAM_SHA_256, sasl::ChannelBinding::unrequested())),
         None => Ok((sasl::SCRAM_SHA_256, sasl::ChannelBinding::unsupported())),
     }

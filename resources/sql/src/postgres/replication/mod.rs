@@ -1,5 +1,5 @@
-//! The replication protocol, which `tokio-postgres` does not support: the server streams its write-ahead log, decoded by an output
-//! plugin.
+//! The replication protocol, which `tokio-postgres` does not support: the server streams its write-ahead log,
+//! decoded by an output plugin.
 
 mod login;
 
@@ -47,8 +47,8 @@ pub enum LogEvent {
 }
 
 impl Replication {
-    /// Runs a command. Returns when the command has ended, or when the server begins to send its log. The result is the value of the last
-    /// row, which must have a single column.
+    /// Runs a command. Returns when the command has ended, or when the server begins to send its log. The
+    /// result is the value of the last row, which must have a single column.
     ///
     /// # Errors
     ///
@@ -59,7 +59,8 @@ impl Replication {
         loop {
             let (tag, content) = match self.receive().await {
                 Ok(message) => message,
-                // The server closes the connection after a fatal error, so its error message takes priority over the read error.
+                // The server closes the connection after a fatal error, so its error message takes priority
+                // over the read error.
                 Err(error) => return Err(refused.unwrap_or(error)),
             };
             match tag {
@@ -86,7 +87,8 @@ impl Replication {
                 _ => continue,
             };
             match content.first() {
-                // `XLogData`: the start position, the end position and a timestamp precede the plugin's message.
+                // `XLogData`: the start position, the end position and a timestamp precede the plugin's
+                // message.
                 Some(b'w') if content.len() >= 25 => {
                     content.advance(9);
                     self.position = self.position.max(content.get_u64());
@@ -105,7 +107,8 @@ impl Replication {
         }
     }
 
-    /// Confirms the received part of the log, which the server may then delete, and requests a keepalive message.
+    /// Confirms the received part of the log, which the server may then delete, and requests a keepalive
+    /// message.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! R3: a branch votes Yes only with a durable Prepared record that names all members. Recovery restores the branch's hold before the
-//! participant serves traffic, and only the decision releases the hold.
+//! R3: a branch votes Yes only with a durable Prepared record that names all members. Recovery restores the
+//! branch's hold before the participant serves traffic, and only the decision releases the hold.
 
 use unanimo_core::{BranchPhase, Vote};
 

@@ -1,9 +1,11 @@
-//! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once its id is closed and every
-//! member that prepared has the commit on disk; no transaction with a closed id is decided or started.
+//! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once
+//! its id is closed and every member that prepared has the commit on disk; no transaction with a closed id is
+//! decided or started.
 //!
-//! The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated time, which no node knows,
-//! the watermark does not pass any cluster time that a leader read within the last window. So an id at or after such a time stays open,
-//! regardless of how the clocks have moved. An id that was behind cluster time when it was generated may be closed sooner.
+//! The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated
+//! time, which no node knows, the watermark does not pass any cluster time that a leader read within the last
+//! window. So an id at or after such a time stays open, regardless of how the clocks have moved. An id that
+//! was behind cluster time when it was generated may be closed sooner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -111,7 +113,8 @@ impl Invariant for RetentionWindow {
 }
 
 impl RetentionWindow {
-    /// Checks that the watermark passes a cluster time only a whole window after a leader read that time, allowing for clock drift.
+    /// Checks that the watermark passes a cluster time only a whole window after a leader read that time,
+    /// allowing for clock drift.
     fn check_window_in_simulated_time(&mut self, window: Duration, horizon: &Horizon, now: Time) -> Verdict {
         let window_ms = window.as_millis() as u64;
         let closed = |(time, _): &(Timestamp, Time)| *time < horizon.watermark.timestamp();
@@ -132,8 +135,8 @@ impl RetentionWindow {
     }
 }
 
-/// Checks that the watermark lags cluster time by the window plus a margin. The margin is needed because cluster time may run fast by a
-/// fraction of the elapsed time (R8).
+/// Checks that the watermark lags cluster time by the window plus a margin. The margin is needed because
+/// cluster time may run fast by a fraction of the elapsed time (R8).
 fn check_window_in_cluster_time(window: Duration, horizon: &Horizon) -> Verdict {
     let window_ms = window.as_millis() as u64;
     let kept_ms = horizon.time.since(horizon.watermark.timestamp()).as_millis() as u64;

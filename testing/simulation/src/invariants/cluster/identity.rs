@@ -1,5 +1,6 @@
-//! R11: no Commit relies on a vote from a generation older than the member's registered one. The cluster registers no participant that has
-//! lost a Prepared record on which a Commit relies. A participant whose disk was never replaced does not stop as outdated.
+//! R11: no Commit relies on a vote from a generation older than the member's registered one. The cluster
+//! registers no participant that has lost a Prepared record on which a Commit relies. A participant whose
+//! disk was never replaced does not stop as outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 

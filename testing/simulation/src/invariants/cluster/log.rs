@@ -1,5 +1,6 @@
-//! Checks that the model of the log keeps the Raft guarantees on which the protocol relies: one leader in each term, a new leader has
-//! all committed entries, all replicas apply the same entries, and committed entries are on the disks of a quorum.
+//! Checks that the model of the log keeps the Raft guarantees on which the protocol relies: one leader in
+//! each term, a new leader has all committed entries, all replicas apply the same entries, and committed
+//! entries are on the disks of a quorum.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::schedule::Time;
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     leaders: BTreeMap<u64, Node>,
-    /// The memory addresses of the committed entries, by index. An address identifies an entry, because all replicas share one allocation.
+    /// The memory addresses of the committed entries, by index. An address identifies an entry, because all
+    /// replicas share one allocation.
     committed: Vec<usize>,
 }
 

@@ -1,6 +1,6 @@
-//! Tracks which members could have voted and did not, for R6. A missing vote is excused in four cases: the call or the reply is in transit
-//! or lost; the member has restarted since the call; its resource manager is working; or a record is being synced. Otherwise the member has
-//! received the call and could have answered.
+//! Tracks which members could have voted and did not, for R6. A missing vote is excused in four cases: the
+//! call or the reply is in transit or lost; the member has restarted since the call; its resource manager is
+//! working; or a record is being synced. Otherwise the member has received the call and could have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use crate::invariants::{History, Verdict};
 use crate::message::{Message, RefusalReason, Reply};
 use crate::node::{Node, participant_index};
 
-/// The state of one participant. Its pending calls and work end with its process; its Prepared records survive.
+/// The state of one participant. Its pending calls and work end with its process; its Prepared records
+/// survive.
 #[derive(Debug, Default)]
 struct Member {
     /// Unanswered Prepare calls, by caller.
@@ -34,7 +35,8 @@ pub(super) struct MissingVotes {
 }
 
 impl MissingVotes {
-    /// Tracks calls and replies. A member that refuses to repeat its vote for a prepared branch violates the rule immediately.
+    /// Tracks calls and replies. A member that refuses to repeat its vote for a prepared branch violates the
+    /// rule immediately.
     pub(super) fn observe(&mut self, history: &History, event: &Event<'_>) -> Verdict {
         match event {
             Event::Delivered {
@@ -166,7 +168,8 @@ impl MissingVotes {
         })
     }
 
-    /// Whether the leader accepts votes of this generation, given the registrations that it has applied so far (R11).
+    /// Whether the leader accepts votes of this generation, given the registrations that it has applied so
+    /// far (R11).
     pub(super) fn accepts_generation(&self, at: u8, leader: Node, generation: Generation) -> bool {
         let applied = self.applied.get(&leader).copied().unwrap_or_default();
         let registered = self.members.get(&at).and_then(|member| {

@@ -1,4 +1,5 @@
-//! R5: a missing record is not enough for an Abort. An inquiry gets Abort only if the table records the abort, or the id is closed.
+//! R5: a missing record is not enough for an Abort. An inquiry gets Abort only if the table records the
+//! abort, or the id is closed.
 
 use unanimo_core::TransactionId;
 

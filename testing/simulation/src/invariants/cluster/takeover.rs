@@ -1,7 +1,8 @@
-//! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the initiator's
-//! request, or an expired voting deadline. A deadline justifies an abort if the whole voting timeout has elapsed, the leader kept calling
-//! the missing members until the end, and each missing vote is excused (see `missing_votes.rs`). It does not justify one if a member
-//! received the call and could have answered, or if the leader ignored a vote that arrived.
+//! R6: a leader's failure aborts no fully prepared transaction. Every abort has a cause: a member's No, the
+//! initiator's request, or an expired voting deadline. A deadline justifies an abort if the whole voting
+//! timeout has elapsed, the leader kept calling the missing members until the end, and each missing vote is
+//! excused (see `missing_votes.rs`). It does not justify one if a member received the call and could have
+//! answered, or if the leader ignored a vote that arrived.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -224,7 +225,8 @@ impl Takeover {
 }
 
 impl VotingRun {
-    /// The members that the leader has called within the last retry interval (`attempt`), and whose missing votes are excused.
+    /// The members that the leader has called within the last retry interval (`attempt`), and whose missing
+    /// votes are excused.
     fn excused(
         &self,
         (node, id): (Node, TransactionId),

@@ -1,4 +1,5 @@
-//! R2: no message or reply contains an outcome before it is on the disks of a quorum, and all messages agree on the outcome.
+//! R2: no message or reply contains an outcome before it is on the disks of a quorum, and all messages agree
+//! on the outcome.
 
 use unanimo_core::{BranchInput, RequestHash, TransactionId};
 
@@ -16,9 +17,9 @@ impl Invariant for WriteAheadDecision {
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
         match event {
             Event::Sent { message, .. } => check_message(history, message),
-            // Checked on delivery, because a reply reaches only the generation that inquired. A generation that runs from an old copy of
-            // its data is exempt: it may inquire about a branch whose acknowledged outcome the copy lacks, and the cluster refuses that
-            // generation later anyway.
+            // Checked on delivery, because a reply reaches only the generation that inquired. A generation
+            // that runs from an old copy of its data is exempt: it may inquire about a branch whose
+            // acknowledged outcome the copy lacks, and the cluster refuses that generation later anyway.
             Event::Delivered {
                 to,
                 message:
@@ -66,9 +67,10 @@ fn check_inquiry_answers(
         let InquiryAnswer::Decided(decision) = answer else {
             continue;
         };
-        // Abort is a valid answer for a closed transaction without a record. If the member has not acknowledged a decision, the transaction
-        // was aborted or never started. If it has, the inquiry is late and has no effect (R7). The invariant for R3 checks that no branch
-        // of a committed transaction is aborted.
+        // Abort is a valid answer for a closed transaction without a record. If the member has not
+        // acknowledged a decision, the transaction was aborted or never started. If it has, the inquiry is
+        // late and has no effect (R7). The invariant for R3 checks that no branch of a committed transaction
+        // is aborted.
         let forgotten = !history.decided.contains_key(transaction) || history.forgotten.contains(transaction);
         if forgotten && !decision.is_commit() && history.is_closed(*transaction) {
             continue;

@@ -1,6 +1,6 @@
-//! R13: every result that an initiator gets is true, and "undecided" was true at some time after the query started. A call that was
-//! definitely refused has not started its request. If a call ends as "not started", no earlier call has started the request either. A
-//! request is reported as expired only if its id is closed.
+//! R13: every result that an initiator gets is true, and "undecided" was true at some time after the query
+//! started. A call that was definitely refused has not started its request. If a call ends as "not started",
+//! no earlier call has started the request either. A request is reported as expired only if its id is closed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +19,13 @@ use crate::schedule::Time;
 enum RequestState {
     /// The request may have been started, or may still be.
     Open,
-    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy does not cover its duplicate.
+    /// An earlier outcome was unknown, or a call arrived twice: the answer to one copy does not cover its
+    /// duplicate.
     Uncertain,
     /// The call ended definitely, without having started the request.
     Refused,
-    /// Like `Refused`, and no earlier call has started the request either. `since` is the time at which this call began.
+    /// Like `Refused`, and no earlier call has started the request either. `since` is the time at which this
+    /// call began.
     NotStarted { since: Time },
 }
 
@@ -173,7 +175,8 @@ impl DefiniteAnswers {
         }
     }
 
-    /// The submissions of this request, either under this transaction id or under a key that may be bound to this id.
+    /// The submissions of this request, either under this transaction id or under a key that may be bound to
+    /// this id.
     fn submitters_of(
         &self,
         transaction: TransactionId,
@@ -192,8 +195,8 @@ impl DefiniteAnswers {
         })
     }
 
-    /// Checks that a committed request has a call that may have started it: one that was not definitely refused, and was not followed by a
-    /// call that ended as "not started".
+    /// Checks that a committed request has a call that may have started it: one that was not definitely
+    /// refused, and was not followed by a call that ended as "not started".
     fn check_started(&self, history: &History, transaction: TransactionId) -> Verdict {
         let Some(decided) = history.decided.get(&transaction) else {
             return Ok(());
@@ -277,7 +280,8 @@ impl DefiniteAnswers {
                 Err("reported outcome contradicts the recorded decision".to_owned())
             }
             (Conclusion::Refused(RefusalReason::Mismatch), Some(true)) => {
-                // Until the id of the request is closed, the cluster may refuse the request because its key is bound to another request.
+                // Until the id of the request is closed, the cluster may refuse the request because its key
+                // is bound to another request.
                 let submission = self.submitted.get(&initiator);
                 if submission.is_some_and(|submission| submission.key.is_some() && !submission.was_closed) {
                     return Ok(());

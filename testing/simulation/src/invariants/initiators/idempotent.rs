@@ -1,4 +1,5 @@
-//! R12: a key stays bound to one transaction until that transaction is closed. Until then, no retry of its request gets a mismatch.
+//! R12: a key stays bound to one transaction until that transaction is closed. Until then, no retry of its
+//! request gets a mismatch.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! R13: no initiator receives "unknown participant" for a participant that had registered before the call. The error is definite, so the
-//! initiator would not retry.
+//! R13: no initiator receives "unknown participant" for a participant that had registered before the call.
+//! The error is definite, so the initiator would not retry.
 
 use std::collections::BTreeSet;
 

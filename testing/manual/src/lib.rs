@@ -1,0 +1,1 @@
+//! Tests of the manual: its programs compile, and its links lead somewhere.
