@@ -1,44 +1,94 @@
-//! Coordinators and participants as processes of this machine, for the examples, the benchmark and the fault
-//! tests.
+//! Internal to Unanimo: the harness of its tests, examples, benchmark and fault runs.
 //!
-//! [`Processes`] starts programs by role, each with a log and a data folder, signals them, waits for them,
-//! and kills those still running when it is dropped. [`PortBlock`] reserves their ports, and [`NodeConfig`]
-//! is the configuration of a coordinator node. [`Certificates`] runs `unanimo cert` for a cluster. Usually a
-//! program runs its own executable as child processes: [`open_log`] and [`exit_with_parent`] are for its
-//! `main`, and [`run_example`] is the `main` of an example. An [`EventLog`] keeps the events that a process
-//! has recorded, even if the process is killed.
+//! Everything here runs on this machine, on loopback ports and in folders of its own, so that many tests can
+//! run at once. No child process outlives its parent, even if the parent is killed. The parts that programs
+//! use return errors; the parts that only tests use panic.
+//!
+//! # Coordinators
+//!
+//! A [`Cluster`] runs coordinator nodes as processes, and a program's own services beside them. It kills and
+//! restarts them, and finds the leader with a [`StatusClient`]. Usually a program runs its own executable in
+//! each role: [`run_example`] is the `main` of such a program, and [`open_log`] and [`exit_with_parent`] are
+//! its pieces.
+//!
+//! ```no_run
+//! use std::path::Path;
+//!
+//! use unanimo_harness::{Cluster, ClusterError, ClusterOptions, PATIENCE};
+//!
+//! async fn fail_over(program: &Path, folder: &Path) -> Result<(), ClusterError> {
+//!     // There are no services here, so the id of a node can serve as its role.
+//!     let mut cluster = Cluster::launch(folder, ClusterOptions::new("shop", program), |node| node)?;
+//!     let first = cluster.wait_for_leader(PATIENCE).await?.node;
+//!     cluster.kill(first)?;
+//!     assert_ne!(cluster.wait_for_leader(PATIENCE).await?.node, first);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A test that only needs a coordinator to talk to takes an [`InProcessCluster`], whose nodes are tasks of
+//! the test.
+//!
+//! A cluster is made of parts that also work alone: [`Processes`] starts and signals programs, [`PortBlock`]
+//! reserves their ports, [`NodeConfig`] is the configuration of a node, and [`Certificates`] runs
+//! `unanimo cert`. An [`EventLog`] keeps what a process has recorded, even if the process is killed.
+//!
+//! # Servers
 //!
 //! A [`Server`] is a private database server, [`PostgresServer`] or [`MariaDbServer`] (also for MySQL), or a
 //! private broker: [`KafkaBroker`], [`NatsServer`], [`PubSubServer`], [`RabbitMqServer`], [`RedisServer`] or
 //! [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes, and a [`DebeziumServer`]
-//! streams a database's changes to Kafka.
+//! streams a database's changes to Kafka. [`fresh_folder`] names a folder for a server. [`python_with`]
+//! installs packages from PyPI, usually in [`target_tmp`].
 //!
-//! Left out: status queries and fault injection.
+//! # Tests
+//!
+//! | To | Use |
+//! |---|---|
+//! | wait for a condition | [`wait_until`], [`eventually`], [`retry_until_ok`] |
+//! | wait without a runtime | [`wait_until_blocking`], [`eventually_blocking`] |
+//! | bound a future | [`within_patience`] |
+//! | cut, silence, count or redirect connections | [`Proxy`] |
+//! | add TLS to a server | [`make_certificates`], [`tls_acceptor`], [`ProxyOptions`] |
+//! | watch or change the bytes of a connection | [`Tap`] |
+//! | see whether a server closes idle connections | [`is_closed_within`] |
+//! | read the log or the metrics | [`Log`], [`TestMetrics`] |
+//! | issue expired or odd certificates | [`Authority`] |
+//! | run a test with other environment variables | [`rerun_test`] |
+//!
+//! # Features
+//!
+//! `coordinator`, the default, adds the clusters and [`faults`]. Crates below the coordinator turn it off, so
+//! that their tests do not compile one. `authority` adds only [`Authority`].
+//!
+//! Left out: a network that understands the protocol, and checkers of histories. Both are in
+//! `jepsen-style-tests`.
 
-mod arguments;
-mod certificates;
-mod child;
-mod child_test;
+#[cfg(feature = "coordinator")]
+mod coordinators;
 mod error;
-mod event_log;
-mod node_config;
-mod own_program;
+#[cfg(feature = "coordinator")]
+pub mod faults;
 mod ports;
-mod process_tree;
 mod processes;
 mod servers;
+mod testing;
 
-pub use arguments::{coordinator_arguments, participant_arguments};
-pub use certificates::{Certificates, CertificatesError};
-pub use child::{Program, StartOptions};
-pub use child_test::rerun_test;
+#[cfg(feature = "coordinator")]
+pub use coordinators::{
+    certificates::{Certificates, CertificatesError},
+    cluster::{Cluster, ClusterError, ClusterOptions, NodeSetup},
+    in_process::InProcessCluster,
+    node_config::NodeConfig,
+    own_program::{coordinator_arguments, exit_with_parent, open_log, participant_arguments, run_example},
+    status::StatusClient,
+};
 pub use error::{ProcessError, ServerError};
-pub use event_log::EventLog;
-pub use node_config::NodeConfig;
-pub use own_program::{exit_with_parent, open_log, run_example};
 pub use ports::{NoFreePorts, PortBlock};
-pub use process_tree::children_of;
 pub use processes::Processes;
+pub use processes::child::{Program, StartOptions};
+pub use processes::event_log::EventLog;
+pub use processes::tree::children_of;
 pub use servers::debezium::DebeziumServer;
 pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};
@@ -47,9 +97,22 @@ pub use servers::pgbouncer::PgBouncerServer;
 pub use servers::postgres::PostgresServer;
 pub use servers::prometheus::PrometheusServer;
 pub use servers::pubsub::PubSubServer;
+pub use servers::python::python_with;
 pub use servers::rabbitmq::RabbitMqServer;
 pub use servers::redis::RedisServer;
 pub use servers::server::Server;
-pub use servers::server_certificates::make_certificates;
 pub use servers::sqs::SqsServer;
+pub use servers::tls::{make_certificates, tls_acceptor};
+#[cfg(feature = "authority")]
+pub use testing::authority::{Authority, Validity};
+pub use testing::idle_client::{HTTP2_PREFACE, is_closed_within};
+pub use testing::log::Log;
+pub use testing::metrics::{TestMetrics, once};
+pub use testing::program::{fresh_folder, rerun_test, target_tmp};
+pub use testing::proxy::{Proxy, ProxyOptions, Tap};
+pub use testing::waiting::{
+    PATIENCE, eventually, eventually_blocking, retry_until_ok, wait_until, wait_until_blocking,
+    within_patience,
+};
+#[cfg(feature = "coordinator")]
 pub use unanimo_coordinator::duration;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::java::{Artifact, jars_of, java, write_properties};
 use super::server::{Product, Server, output_of, run, system};
-use super::server_certificates::make_certificates;
+use super::tls::make_certificates;
 use crate::ServerError;
 
 const VERSION: &str = "4.4.0";

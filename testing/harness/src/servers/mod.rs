@@ -14,6 +14,6 @@ pub(crate) mod python;
 pub(crate) mod rabbitmq;
 pub(crate) mod redis;
 pub(crate) mod server;
-pub(crate) mod server_certificates;
 pub(crate) mod sqs;
 mod template;
+pub(crate) mod tls;

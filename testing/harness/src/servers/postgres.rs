@@ -222,7 +222,7 @@ fn grant_search(folder: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process_tree::{children_of, is_running};
+    use crate::processes::tree::{children_of, is_running};
 
     #[test]
     fn dropping_a_killed_server_frees_its_shared_memory() {

@@ -1,7 +1,4 @@
 //! Programs from PyPI, for servers and clients that the system's packages lack.
-//!
-//! The coordinator's tests include this file by path instead of depending on this crate, which itself depends
-//! on the coordinator.
 
 use std::fs::{self, File};
 use std::io;
@@ -10,7 +7,7 @@ use std::process::Command;
 
 /// The interpreter of a virtual environment with these packages, such as `grpcio==1.86.0`. The first call
 /// installs them below `folder`, such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse them.
-pub(crate) fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
+pub fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
     let name = packages.join("-").replace("==", "-");
     let installed = environment(folder, &name, |target| {
         // All environments share one pip, because installing it takes longer than installing most packages.

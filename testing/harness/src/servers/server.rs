@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::process_tree::kill_tree;
+use crate::processes::tree::kill_tree;
 use crate::{PortBlock, ServerError};
 
 /// The folder in which Debian installs some servers. It is not in every user's PATH.

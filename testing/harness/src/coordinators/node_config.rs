@@ -1,10 +1,13 @@
 //! The configuration file of a coordinator node.
 
+use std::fmt::Display;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
+
+use crate::{ProcessError, Processes, coordinator_arguments};
 
 /// The configuration of a coordinator node. Omitted settings have their defaults.
 #[derive(Clone, Debug)]
@@ -24,7 +27,7 @@ pub struct NodeConfig<'a> {
 }
 
 impl NodeConfig<'_> {
-    pub(crate) fn write(self, file: &Path) -> io::Result<()> {
+    fn write(self, file: &Path) -> io::Result<()> {
         fs::write(file, self.into_toml()?.to_string())
     }
 
@@ -51,6 +54,37 @@ impl NodeConfig<'_> {
             ),
         ]);
         Ok(config)
+    }
+}
+
+impl<R: Copy + Ord + Display> Processes<R> {
+    /// Writes the configuration file of a coordinator node, and returns its path.
+    pub fn write_config(&self, role: R, config: NodeConfig<'_>) -> Result<PathBuf, ProcessError> {
+        let path = self.folder().join(format!("{role}.toml"));
+        match config.write(&path) {
+            Ok(()) => Ok(path),
+            Err(source) => Err(ProcessError::Write { path, source }),
+        }
+    }
+
+    /// Writes the configuration file of a coordinator node with default settings, and returns the node's
+    /// arguments. `addresses` lists all nodes in order of their ids, starting with node 1.
+    pub fn coordinator_arguments(
+        &self,
+        role: R,
+        cluster: &str,
+        node: u16,
+        addresses: &[String],
+    ) -> Result<Vec<String>, ProcessError> {
+        let config = NodeConfig {
+            cluster,
+            node: node.into(),
+            listen: &addresses[usize::from(node) - 1],
+            data: &self.data(role),
+            peers: (1..).zip(addresses.iter().cloned()).collect(),
+            settings: Default::default(),
+        };
+        Ok(coordinator_arguments(&self.write_config(role, config)?))
     }
 }
 

@@ -1,4 +1,11 @@
 //! The processes of one run, by role.
+//!
+//! A run that kills processes on purpose has to tell its own kills from crashes. [`Processes`] remembers
+//! which processes it has killed, and every other exit is an error that ends the next wait.
+
+pub(crate) mod child;
+pub(crate) mod event_log;
+pub(crate) mod tree;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -10,8 +17,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use crate::child::ChildProcess;
-use crate::{NodeConfig, ProcessError, Program, StartOptions, coordinator_arguments};
+use crate::{ProcessError, Program, StartOptions};
+use child::ChildProcess;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -47,35 +54,6 @@ impl<R: Copy + Ord + Display> Processes<R> {
         self.folder.join(format!("{role}.log"))
     }
 
-    /// Writes the configuration file of a coordinator node, and returns its path.
-    pub fn write_config(&self, role: R, config: NodeConfig<'_>) -> Result<PathBuf, ProcessError> {
-        let path = self.folder.join(format!("{role}.toml"));
-        match config.write(&path) {
-            Ok(()) => Ok(path),
-            Err(source) => Err(ProcessError::Write { path, source }),
-        }
-    }
-
-    /// Writes the configuration file of a coordinator node with default settings, and returns the node's
-    /// arguments. `addresses` lists all nodes in order of their ids, starting with node 1.
-    pub fn coordinator_arguments(
-        &self,
-        role: R,
-        cluster: &str,
-        node: u16,
-        addresses: &[String],
-    ) -> Result<Vec<String>, ProcessError> {
-        let config = NodeConfig {
-            cluster,
-            node: node.into(),
-            listen: &addresses[usize::from(node) - 1],
-            data: &self.data(role),
-            peers: (1..).zip(addresses.iter().cloned()).collect(),
-            settings: Default::default(),
-        };
-        Ok(coordinator_arguments(&self.write_config(role, config)?))
-    }
-
     /// Adds a process, or changes the command of its next start.
     pub fn set_program(&mut self, role: R, program: Program) {
         let log = self.log(role);
@@ -93,6 +71,12 @@ impl<R: Copy + Ord + Display> Processes<R> {
     /// Starts a process that is not running, with its existing data.
     pub fn start(&mut self, role: R) -> Result<(), ProcessError> {
         self.start_with(role, &StartOptions::default())
+    }
+
+    /// Kills a process if it runs, and starts it again with the same command and its existing data.
+    pub fn restart(&mut self, role: R) -> Result<(), ProcessError> {
+        self.kill(role)?;
+        self.start(role)
     }
 
     /// Starts a process with options for this run only.

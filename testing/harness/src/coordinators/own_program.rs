@@ -1,4 +1,5 @@
-//! Functions for the `main` of a program that runs its own executable as child processes.
+//! The `main` of a program that runs its own executable as child processes, and the command lines of those
+//! children.
 
 use std::error::Error;
 use std::fs;
@@ -93,4 +94,34 @@ pub fn exit_with_parent() -> io::Result<()> {
         .name("end-with-parent".to_owned())
         .spawn(wait)?;
     Ok(())
+}
+
+/// The arguments of a coordinator node with this configuration file.
+pub fn coordinator_arguments(config: &Path) -> Vec<String> {
+    ["coordinator", "--config", &config.display().to_string()]
+        .map(str::to_owned)
+        .to_vec()
+}
+
+/// The arguments of a participant. `subcommand` is the program's name for the participant, such as `bank`.
+pub fn participant_arguments(
+    subcommand: &str,
+    name: &str,
+    listen: &str,
+    coordinators: &[String],
+    data: &Path,
+) -> Vec<String> {
+    [
+        subcommand,
+        "--name",
+        name,
+        "--listen",
+        listen,
+        "--coordinators",
+        &coordinators.join(","),
+        "--data",
+        &data.display().to_string(),
+    ]
+    .map(str::to_owned)
+    .to_vec()
 }

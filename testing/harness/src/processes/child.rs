@@ -169,10 +169,8 @@ fn read_tail(path: &Path) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-    use std::time::{Duration, Instant};
-
     use super::*;
+    use crate::wait_until_blocking;
 
     fn shell(folder: &Path, script: &str) -> ChildProcess {
         let program = Program {
@@ -184,18 +182,10 @@ mod tests {
         child
     }
 
-    fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !holds() {
-            assert!(Instant::now() < deadline, "{what}");
-            thread::yield_now();
-        }
-    }
-
     /// Waits for the exit but, unlike `exit_status`, does not reap the process.
     fn wait_for_zombie(child: &ChildProcess) {
         let stat = format!("/proc/{}/stat", child.id().unwrap());
-        wait_until("the child did not exit", || {
+        wait_until_blocking("the exit", || {
             std::fs::read_to_string(&stat).unwrap().contains(") Z ")
         });
     }
@@ -225,9 +215,7 @@ mod tests {
             environment: Vec::new(),
         };
         for (lines, next) in [(1, Some(options)), (2, None)] {
-            wait_until("the child did not start", || {
-                child.log_tail().lines().count() == lines
-            });
+            wait_until_blocking("the start", || child.log_tail().lines().count() == lines);
             child.kill().unwrap();
             if let Some(options) = next {
                 child.start(&options).unwrap();
@@ -240,9 +228,7 @@ mod tests {
     fn a_log_tail_has_the_last_lines() {
         let folder = tempfile::tempdir().unwrap();
         let mut child = shell(folder.path(), "for i in $(seq 30); do echo $i; done; exit 3");
-        wait_until("the child did not exit", || {
-            child.exit_status().unwrap().is_some()
-        });
+        wait_until_blocking("the exit", || child.exit_status().unwrap().is_some());
         assert_eq!(child.exit_status().unwrap().unwrap().code(), Some(3));
         let tail = child.log_tail();
         let lines: Vec<&str> = tail.lines().collect();

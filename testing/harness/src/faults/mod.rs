@@ -1,0 +1,1 @@
+//! Faults that a run injects into the processes of a [`Cluster`](crate::Cluster).
