@@ -8,8 +8,8 @@
 //!
 //! A [`Cluster`] runs coordinator nodes as processes, and a program's own services beside them. It kills and
 //! restarts them, and finds the leader with a [`StatusClient`]. Usually a program runs its own executable in
-//! each role: [`run_example`] is the `main` of such a program, and [`open_log`] and [`exit_with_parent`] are
-//! its pieces.
+//! each role: [`run_example`] is the `main` of such a program, and [`run_coordinator`], [`open_log`] and
+//! [`exit_with_parent`] are its pieces.
 //!
 //! ```no_run
 //! use std::path::Path;
@@ -54,12 +54,14 @@
 //! | see whether a server closes idle connections | [`is_closed_within`] |
 //! | read the log or the metrics | [`Log`], [`TestMetrics`] |
 //! | issue expired or odd certificates | [`Authority`] |
+//! | try a web page | [`Chromium`] |
 //! | run a test with other environment variables | [`rerun_test`] |
 //!
 //! # Features
 //!
 //! `coordinator`, the default, adds the clusters and [`faults`]. Crates below the coordinator turn it off, so
-//! that their tests do not compile one. `authority` adds only [`Authority`].
+//! that their tests do not compile one. `authority` adds only [`Authority`], and `browser` only [`Chromium`];
+//! the default includes both.
 //!
 //! Left out: a network that understands the protocol, and checkers of histories. Both are in
 //! `jepsen-style-tests`.
@@ -80,7 +82,10 @@ pub use coordinators::{
     cluster::{Cluster, ClusterError, ClusterOptions, NodeSetup},
     in_process::InProcessCluster,
     node_config::NodeConfig,
-    own_program::{coordinator_arguments, exit_with_parent, open_log, participant_arguments, run_example},
+    own_program::{
+        coordinator_arguments, exit_with_parent, open_log, participant_arguments, run_coordinator,
+        run_example,
+    },
     status::StatusClient,
 };
 pub use error::{ProcessError, ServerError};
@@ -105,6 +110,8 @@ pub use servers::sqs::SqsServer;
 pub use servers::tls::{make_certificates, tls_acceptor};
 #[cfg(feature = "authority")]
 pub use testing::authority::{Authority, Validity};
+#[cfg(feature = "browser")]
+pub use testing::chromium::Chromium;
 pub use testing::idle_client::{HTTP2_PREFACE, is_closed_within};
 pub use testing::log::Log;
 pub use testing::metrics::{TestMetrics, once};

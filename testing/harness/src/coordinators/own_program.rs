@@ -7,7 +7,7 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
-use unanimo_coordinator::{LOG_FILTER, LogFormat, LogOutput, log_to, until_terminated};
+use unanimo_coordinator::{Config, LOG_FILTER, LogFormat, LogOutput, log_to, until_terminated};
 use unanimo_core::error_chain;
 
 /// The exit code after Ctrl-C, SIGTERM or SIGHUP.
@@ -72,6 +72,11 @@ async fn run_parent(
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
+}
+
+/// Runs a coordinator node with this configuration file, until the node fails.
+pub async fn run_coordinator(config: &Path) -> Result<(), BoxError> {
+    Ok(unanimo_coordinator::run(Config::load(config)?, std::future::pending()).await?)
 }
 
 /// Opens the log on standard error. A child process has the log filter of `unanimo`; its parent logs errors

@@ -1,7 +1,9 @@
-//! The tools of a single test: waiting, a proxy, its log and metrics, certificates and folders.
+//! The tools of a single test: waiting, a proxy, its log and metrics, certificates, folders and a browser.
 
 #[cfg(feature = "authority")]
 pub(crate) mod authority;
+#[cfg(feature = "browser")]
+pub(crate) mod chromium;
 pub(crate) mod idle_client;
 pub(crate) mod log;
 pub(crate) mod metrics;
