@@ -1,7 +1,8 @@
 //! Internal to Unanimo: the harness of its tests, examples, benchmark and fault runs.
 //!
 //! Everything here runs on this machine, on loopback ports and in folders of its own, so that many tests can
-//! run at once. No child process outlives its parent, even if the parent is killed. The parts that programs
+//! run at once. Dropping a cluster or a server ends its processes. If the parent is killed instead, servers
+//! end too, and so do the programs that call [`exit_with_parent`]. The parts that programs
 //! use return errors; the parts that only tests use panic.
 //!
 //! # Coordinators
