@@ -1,5 +1,6 @@
 //! The application: books a seat, a room and a payment atomically.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tonic::Status;
@@ -8,7 +9,6 @@ use unanimo_client::{Client, Decision, InteractiveTransaction, TransactionId};
 use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use crate::ServiceKind;
-use crate::cluster::Addresses;
 use crate::wire::hotel_client::HotelClient;
 use crate::wire::payment_client::PaymentClient;
 use crate::wire::seats_client::SeatsClient;
@@ -55,8 +55,8 @@ pub struct BookingClient {
 
 impl BookingClient {
     /// A client of the services at these addresses. Connects when first used.
-    pub fn new(client: Client, addresses: &Addresses) -> Result<Self, BadAddress> {
-        let channel = |service_kind| TcpConnector::default().channel(addresses.service(service_kind));
+    pub fn new(client: Client, addresses: &BTreeMap<ServiceKind, String>) -> Result<Self, BadAddress> {
+        let channel = |service_kind| TcpConnector::default().channel(&addresses[&service_kind]);
         Ok(Self {
             client,
             seats: channel(ServiceKind::Seats)?,

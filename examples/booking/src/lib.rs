@@ -4,22 +4,25 @@
 //! the room. All three join one interactive transaction: claims are provisional holds until the commit, and
 //! are released if the card is refused, a call fails, or a process crashes.
 //!
-//! * [`inventory`] is the resource manager of all three services: stock, holds and ledger.
-//! * [`service`] has the three gRPC services; [`process`] serves one of them beside its participant.
-//! * [`journey`] is the application. [`run`] books many journeys, [`audit`] checks the ledgers.
-//! * [`cluster`] starts the processes, [`crash`] crashes them at a named step.
+//! Read in this order:
+//!
+//! 1. [`journey`]: the application, which begins the transaction, calls the services, and commits.
+//! 2. [`service`]: the three gRPC services, whose handlers join the caller's transaction.
+//! 3. [`process`]: a server with one of the services and its participant.
+//! 4. [`inventory`]: the resource manager of all three services, with stock, holds and ledger.
+//!
+//! The rest is not part of the application. [`demo`] starts the processes, books many journeys, and audits
+//! the ledgers. [`crash`] lets the fault test kill a service at a named step.
 
-pub mod audit;
-pub mod cluster;
 pub mod crash;
+pub mod demo;
 pub mod inventory;
 pub mod journey;
 pub mod process;
-pub mod run;
 pub mod service;
 
 /// The messages and services of booking.proto.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(unreachable_pub, clippy::all)]
 pub mod wire {
     tonic::include_proto!("booking.v1");
 }

@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use booking::ServiceKind;
-use booking::cluster::{CLUSTER, Cluster};
 use booking::crash::CrashPlan;
+use booking::demo::{CLUSTER, Deployment, run};
 use booking::process::ServiceConfig;
 use clap::{Parser, Subcommand};
 use unanimo_core::Address;
-use unanimo_harness::run_example;
+use unanimo_harness::{run_coordinator, run_example};
 
 /// Books journeys of a seat, a room and a payment at three services atomically, and audits the result.
 ///
@@ -68,10 +68,7 @@ async fn main() -> ExitCode {
 /// Runs one process of the cluster.
 async fn serve(role: Role) -> Result<(), BoxError> {
     match role {
-        Role::Coordinator { config } => {
-            let config = unanimo_coordinator::Config::load(&config)?;
-            unanimo_coordinator::run(config, std::future::pending()).await?;
-        }
+        Role::Coordinator { config } => run_coordinator(&config).await?,
         Role::Service {
             name,
             listen,
@@ -95,8 +92,8 @@ async fn serve(role: Role) -> Result<(), BoxError> {
 /// Books journeys on a new cluster. Returns whether the audit found no violation and at least one journey was
 /// booked.
 async fn run_journeys(folder: &Path, journeys: usize, concurrency: usize) -> Result<bool, BoxError> {
-    let mut cluster = Cluster::start(&std::env::current_exe()?, folder)?;
-    let report = booking::run::run(&mut cluster, journeys, concurrency).await?;
+    let mut deployment = Deployment::start(&std::env::current_exe()?, folder)?;
+    let report = run(&mut deployment, journeys, concurrency).await?;
     println!("{report}");
     Ok(report.holds())
 }

@@ -5,15 +5,12 @@
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
-use std::time::Duration;
 
 use booking::ServiceKind;
-use booking::audit::audit;
-use booking::cluster::Cluster;
 use booking::crash::CrashPoint;
+use booking::demo::{Deployment, RunClient, audit, orders};
 use booking::journey::{Order, Outcome};
-use booking::run::{RunClient, orders};
-use tokio::time::{Instant, sleep};
+use unanimo_harness::wait_until;
 
 /// Journeys in each case; the service crashes during one of them.
 const JOURNEYS: usize = 6;
@@ -21,8 +18,6 @@ const CONCURRENCY: usize = 3;
 /// Attempts of each case: on a busy machine a coordinator may retry an earlier call, which then triggers the
 /// crash instead of the second journey's call.
 const ATTEMPTS: usize = 5;
-/// How long the test waits for a service to crash.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Orders with unused cards.
 fn travellers(service_kind: ServiceKind, point: CrashPoint, attempt: usize) -> Vec<Order> {
@@ -34,33 +29,32 @@ fn travellers(service_kind: ServiceKind, point: CrashPoint, attempt: usize) -> V
 }
 
 /// Restarts a service as soon as it has crashed.
-async fn restart_after_crash(cluster: &mut Cluster, service_kind: ServiceKind, what: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !cluster.has_died(service_kind) {
-        assert!(Instant::now() < deadline, "{what}: the service did not crash");
-        sleep(Duration::from_millis(10)).await;
-    }
-    cluster.restart(service_kind, None).unwrap();
+async fn restart_after_crash(deployment: &mut Deployment, service_kind: ServiceKind, what: &str) {
+    wait_until(&format!("the crash of {what}"), async || {
+        deployment.has_died(service_kind)
+    })
+    .await;
+    deployment.restart(service_kind, None).unwrap();
 }
 
 /// Crashes a service at a point. Returns false if another attempt is needed: a retried call may have
 /// triggered the crash before the second journey had a prepared branch.
 async fn crash_at_point(
-    cluster: &mut Cluster,
+    deployment: &mut Deployment,
     travel: &RunClient,
     (service_kind, point, attempt): (ServiceKind, CrashPoint, usize),
     outcomes: &mut Vec<Outcome>,
 ) -> bool {
     let what = format!("{service_kind} {point}");
     // The service crashes the second time it reaches the point, so that one journey passes the point first.
-    cluster
+    deployment
         .restart(service_kind, Some(&format!("{point}:2")))
         .unwrap();
-    if let Err(error) = travel.until_ready(cluster).await {
+    if let Err(error) = travel.until_ready(deployment).await {
         // No journey has begun: a coordinator's retries for earlier journeys triggered the crash.
-        assert!(cluster.was_killed(service_kind), "{what}: {error}");
-        cluster.restart(service_kind, None).unwrap();
-        travel.until_quiescent(cluster).await.unwrap();
+        assert!(deployment.was_killed(service_kind), "{what}: {error}");
+        deployment.restart(service_kind, None).unwrap();
+        travel.until_quiescent(deployment).await.unwrap();
         return false;
     }
     let orders = travellers(service_kind, point, attempt);
@@ -69,9 +63,9 @@ async fn crash_at_point(
     let concurrency = if point.is_before_promise() { CONCURRENCY } else { 1 };
     let (results, ()) = tokio::join!(
         travel.book(orders, concurrency),
-        restart_after_crash(cluster, service_kind, &what)
+        restart_after_crash(deployment, service_kind, &what)
     );
-    travel.until_quiescent(cluster).await.unwrap();
+    travel.until_quiescent(deployment).await.unwrap();
     let is = |kind: fn(&Outcome) -> bool| results.iter().map(kind).collect::<Vec<_>>();
     let booked = is(|outcome| matches!(outcome, Outcome::Booked(_)));
     let failed = is(|outcome| matches!(outcome, Outcome::Failed(..)));
@@ -98,15 +92,15 @@ async fn crash_at_point(
 #[tokio::test(flavor = "multi_thread")]
 async fn journeys_are_atomic_at_every_crash_point() {
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
-    let travel = RunClient::new(cluster.addresses()).unwrap();
-    travel.until_ready(&mut cluster).await.unwrap();
+    let mut deployment = Deployment::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
+    let travel = RunClient::new(&deployment).unwrap();
+    travel.until_ready(&mut deployment).await.unwrap();
     let mut outcomes = Vec::new();
     for service_kind in ServiceKind::ALL {
         for point in CrashPoint::ALL {
             let mut attempt = 1;
             while !crash_at_point(
-                &mut cluster,
+                &mut deployment,
                 &travel,
                 (service_kind, point, attempt),
                 &mut outcomes,
@@ -130,16 +124,16 @@ async fn journeys_are_atomic_at_every_crash_point() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_faults_journeys_are_booked_or_refused() {
     let folder = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
-    let travel = RunClient::new(cluster.addresses()).unwrap();
-    travel.until_ready(&mut cluster).await.unwrap();
+    let mut deployment = Deployment::start(Path::new(env!("CARGO_BIN_EXE_booking")), folder.path()).unwrap();
+    let travel = RunClient::new(&deployment).unwrap();
+    travel.until_ready(&mut deployment).await.unwrap();
     // Eight journeys on each card, whose limit allows four at most.
     let mut orders = orders(40);
     for (number, order) in orders.iter_mut().enumerate() {
         order.card = format!("card-{}", number % 5);
     }
     let outcomes = travel.book(orders, 8).await;
-    travel.until_quiescent(&mut cluster).await.unwrap();
+    travel.until_quiescent(&mut deployment).await.unwrap();
     assert_eq!(audit(&outcomes, &travel.ledgers().await.unwrap()), []);
     let booked = outcomes
         .iter()

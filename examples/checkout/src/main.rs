@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use checkout::demo::{Deployment, Plan, Process, run};
 use checkout::{order_service, outside, payment_service, stock_service};
 use clap::{Parser, Subcommand, ValueEnum as _};
-use unanimo_harness::run_example;
+use unanimo_harness::{run_coordinator, run_example};
 use unanimo_messages::BoxError;
 
 /// Simulates customers who click twice on their orders, kills all processes in turn, and audits the effects
@@ -73,11 +73,7 @@ async fn main() -> ExitCode {
 /// Runs one process.
 async fn serve(role: Role) -> Result<(), BoxError> {
     match role {
-        Role::Coordinator { config } => {
-            let config = unanimo_coordinator::Config::load(&config)?;
-            unanimo_coordinator::run(config, pending()).await?;
-            Ok(())
-        }
+        Role::Coordinator { config } => run_coordinator(&config).await,
         Role::OrderService(settings) => order_service::run(settings).await,
         Role::PaymentService(settings) => payment_service::run(settings).await,
         Role::StockService(settings) => stock_service::run(settings).await,

@@ -3,12 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod browser;
-#[allow(dead_code, reason = "other tests take screenshots")]
-#[path = "../../../coordinator/tests/coordinator/chromium.rs"]
-mod chromium;
 mod price_list;
-#[path = "../../../coordinator/tests/coordinator/until.rs"]
-mod until;
 
 use std::process::{Command, Stdio};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use orders::demo::{Shop, run};
 use orders::{order_service, stock_service};
-use unanimo_harness::run_example;
+use unanimo_harness::{run_coordinator, run_example};
 use unanimo_postgres_sqlx::BoxError;
 
 /// Places orders at a service on PostgreSQL and a service on MariaDB, kills both under load, and compares
@@ -67,11 +67,7 @@ async fn main() -> ExitCode {
 /// Runs one process of the shop.
 async fn serve(role: Role) -> Result<(), BoxError> {
     match role {
-        Role::Coordinator { config } => {
-            let config = unanimo_coordinator::Config::load(&config)?;
-            unanimo_coordinator::run(config, std::future::pending()).await?;
-            Ok(())
-        }
+        Role::Coordinator { config } => run_coordinator(&config).await,
         Role::OrderService(service) => {
             order_service::run(&service.database, &service.listen, service.coordinators).await
         }

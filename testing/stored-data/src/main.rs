@@ -1,4 +1,10 @@
-//! Writes the stored data of a release; the tests open that of earlier releases. See the readme.
+//! Internal to Unanimo: checks that today's code opens what earlier releases have stored.
+//!
+//! [`service`] is a small service that uses every library which stores something. As a program, this crate
+//! runs that service until it has work in every state, kills it, and saves its databases and folders
+//! ([`mod@write`]). That is done once for each release. The tests load the saved data of each release, start
+//! the same service with today's libraries, and check that it finishes the work, with each effect once. The
+//! README says how to add a release.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,24 +1,11 @@
 //! The database servers, and plain SQL on them.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
-use tokio::time::sleep;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use unanimo_harness::{MariaDbServer, PostgresServer};
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
-
-/// Waits for a condition, or panics.
-pub(crate) async fn wait_until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        sleep(Duration::from_millis(50)).await;
-    }
-}
 
 /// A temporary folder for servers and data folders. Also turns on the libraries' warnings, which explain a
 /// failure.

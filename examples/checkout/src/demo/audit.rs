@@ -1,9 +1,129 @@
-//! Compares the answers that customers received with the effects of their orders.
+//! Reads each customer's orders, reservations, charges and mails from the databases, and compares them with
+//! the answers that the customer received.
+
+use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Serialize;
+use unanimo_messages::{BoxError, Connection as _, Database, MariaDbConnector, PostgresConnector, Row};
 
-use crate::demo::books::{Books, Effects};
 use crate::demo::customers::{Answer, Answers};
+use crate::demo::deployment::Deployment;
+
+/// Counts transactions that wait for their decision.
+const PREPARED: &str = "select count(*) from pg_prepared_xacts";
+
+/// Counts payments that the provider has not charged yet.
+const UNCHARGED: &str = "select count(*) from payments where charged is null";
+
+/// Counts orders whose mail was not sent yet.
+const WITHOUT_MAIL: &str = "select count(*) from orders where mailed is null";
+
+/// Counts goods that are neither free nor sold.
+const RESERVED: &str = "select cast((select sum(total - free) from stock) \
+     - (select coalesce(sum(quantity), 0) from deliveries) as signed)";
+
+/// The number of each effect for one customer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// Orders in the order service.
+    pub orders: i64,
+    /// Reservations that the stock service has confirmed.
+    pub reservations: i64,
+    /// Charges at the payment provider.
+    pub charges: i64,
+    /// Mails at the mail service.
+    pub mails: i64,
+}
+
+/// The effects by customer.
+pub type Books = BTreeMap<String, Effects>;
+
+impl Effects {
+    /// The same number of each effect.
+    pub fn each(times: i64) -> Self {
+        Self {
+            orders: times,
+            reservations: times,
+            charges: times,
+            mails: times,
+        }
+    }
+}
+
+impl fmt::Display for Effects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            orders,
+            reservations,
+            charges,
+            mails,
+        } = self;
+        write!(
+            f,
+            "orders: {orders}, reservations: {reservations}, charges: {charges}, mails: {mails}"
+        )
+    }
+}
+
+/// Waits until all messages and transactions are finished, which may be after the customers got their
+/// answers, then reads the databases.
+pub(super) async fn read_books(deployment: &mut Deployment) -> Result<Books, BoxError> {
+    let orders = PostgresConnector::new(&deployment.postgres("orders"), None).await?;
+    let payments = PostgresConnector::new(&deployment.postgres("payments"), None).await?;
+    let charges = PostgresConnector::new(&deployment.postgres("charges"), None).await?;
+    let mails = PostgresConnector::new(&deployment.postgres("mails"), None).await?;
+    let stock = MariaDbConnector::new(&deployment.mariadb(), None, None)?;
+    let count_unfinished = async || -> Result<[i64; 4], BoxError> {
+        // The sequence of the queries matters: an order that commits between two of them is counted by the
+        // later one.
+        Ok([
+            query_integer(&orders, PREPARED).await?,
+            query_integer(&payments, UNCHARGED).await?,
+            query_integer(&orders, WITHOUT_MAIL).await?,
+            query_integer(&stock, RESERVED).await?,
+        ])
+    };
+    let has_ended = async || match count_unfinished().await {
+        Ok([0, 0, 0, 0]) => Ok(()),
+        Ok([transactions, payments, mails, goods]) => Err(format!(
+            "{transactions} transactions, {payments} payments, {mails} mails and {goods} goods are still pending"
+        )),
+        Err(error) => Err(error.to_string()),
+    };
+    deployment.wait_until(has_ended).await?;
+
+    let mut books = Books::new();
+    let mut enter = |counts: Vec<(String, i64)>, effect: fn(&mut Effects) -> &mut i64| {
+        for (customer, count) in counts {
+            *effect(books.entry(customer).or_default()) = count;
+        }
+    };
+    let count_orders = "select customer, count(*) from orders group by customer";
+    enter(count(&orders, count_orders).await?, |effects| &mut effects.orders);
+    let count_deliveries = "select customer, count(*) from deliveries group by customer";
+    enter(count(&stock, count_deliveries).await?, |effects| {
+        &mut effects.reservations
+    });
+    let count_charges = "select customer, count(*) from charges group by customer";
+    enter(count(&charges, count_charges).await?, |effects| {
+        &mut effects.charges
+    });
+    let count_mails = "select customer, count(*) from mails group by customer";
+    enter(count(&mails, count_mails).await?, |effects| &mut effects.mails);
+    Ok(books)
+}
+
+async fn query_integer(database: &impl Database, query: &'static str) -> Result<i64, BoxError> {
+    let rows = database.connect().await?.query(query, &[]).await?;
+    Ok(rows.first().ok_or("the query returned no rows")?.integer(0))
+}
+
+async fn count(database: &impl Database, query: &'static str) -> Result<Vec<(String, i64)>, BoxError> {
+    let rows = database.connect().await?.query(query, &[]).await?;
+    let row = |row: &Row| (row.text(0).unwrap_or_default(), row.integer(1));
+    Ok(rows.iter().map(row).collect())
+}
 
 /// The result of an audit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

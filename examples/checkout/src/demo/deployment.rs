@@ -1,27 +1,23 @@
 //! Starts and kills all processes of the example.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
 
 use async_nats::jetstream;
-use clap::ValueEnum as _;
+use clap::ValueEnum;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 use unanimo_harness::{
-    Flavor, MariaDbServer, NatsServer, PortBlock, PostgresServer, ProcessError, Processes, Program,
+    Cluster, ClusterOptions, Flavor, MariaDbServer, NatsServer, PATIENCE, PostgresServer, ProcessError,
 };
 use unanimo_messages::{BoxError, Database as _, PostgresConnector};
 
-use crate::demo::process::Process;
 use crate::http_client::HttpClient;
 use crate::payment_service::{DUE, RECEIVED};
-
-/// How long to wait for the processes to start, or for the last mails to be sent. It is long because a disk
-/// may stall, and a message that has failed five times is retried after half a minute.
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Server settings that suffice for three participants, the idempotency layer, and a connection for each
 /// message.
@@ -31,11 +27,66 @@ const POSTGRES: [(&str, &str); 3] = [
     ("shared_buffers", "32MB"),
 ];
 
+/// The processes that can be killed, in the order in which the example kills them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Process {
+    /// The first coordinator node.
+    #[value(name = "coordinator-1")]
+    Coordinator1,
+    /// The second coordinator node.
+    #[value(name = "coordinator-2")]
+    Coordinator2,
+    /// The third coordinator node.
+    #[value(name = "coordinator-3")]
+    Coordinator3,
+    /// A process of the order service, which also serves the web shop.
+    #[value(name = "order-service-1")]
+    OrderService1,
+    /// The second process of the order service.
+    #[value(name = "order-service-2")]
+    OrderService2,
+    /// The payment service.
+    PaymentService,
+    /// The stock service.
+    StockService,
+    /// The payment provider.
+    PaymentProvider,
+    /// The mail service.
+    MailService,
+    /// The database server of all services except the stock service.
+    #[value(name = "postgresql")]
+    PostgreSql,
+    /// The database server of the stock service.
+    #[value(name = "mariadb")]
+    MariaDb,
+    /// The message broker.
+    Nats,
+}
+
+impl Process {
+    /// The coordinator nodes. A cluster of three tolerates the loss of one.
+    pub const COORDINATORS: [Self; 3] = [Self::Coordinator1, Self::Coordinator2, Self::Coordinator3];
+
+    /// The processes that serve the web shop.
+    pub const SHOPS: [Self; 2] = [Self::OrderService1, Self::OrderService2];
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.to_possible_value() {
+            Some(value) => f.write_str(value.get_name()),
+            None => fmt::Debug::fmt(self, f),
+        }
+    }
+}
+
 /// All processes and servers. Dropping it kills them and waits for their exit.
 pub struct Deployment {
-    processes: Processes<Process>,
-    executable: PathBuf,
-    ports: PortBlock,
+    cluster: Cluster<Process>,
+    /// The gRPC addresses of the coordinators and the participants.
+    grpc: BTreeMap<Process, String>,
+    /// The addresses of the processes that serve HTTP.
+    http: BTreeMap<Process, String>,
     /// Whether the shop uses the idempotency layer.
     with_keys: bool,
     postgres: PostgresServer,
@@ -49,26 +100,40 @@ impl Deployment {
         let mut deployment = block_in_place(|| Self::start_servers(executable, folder))?;
         deployment.create_databases().await?;
         deployment.create_streams().await?;
+        deployment.cluster.start_nodes()?;
         for process in Process::value_variants() {
-            if let Some(program) = deployment.program(*process)? {
-                deployment.processes.set_program(*process, program);
-                deployment.processes.start(*process)?;
-            }
+            deployment.start_service(*process)?;
         }
         Ok(deployment)
     }
 
     fn start_servers(executable: &Path, folder: &Path) -> Result<Self, BoxError> {
+        let options = ClusterOptions::new("shop", executable);
+        let mut cluster = Cluster::new(folder, options, |node| Process::COORDINATORS[node as usize - 1])?;
+        let mut grpc = BTreeMap::from_iter(Process::COORDINATORS.into_iter().zip(cluster.coordinators()));
+        for process in Process::SHOPS
+            .into_iter()
+            .chain([Process::PaymentService, Process::StockService])
+        {
+            grpc.insert(process, cluster.reserve_address()?);
+        }
+        let mut http = BTreeMap::new();
+        for process in Process::SHOPS
+            .into_iter()
+            .chain([Process::PaymentProvider, Process::MailService])
+        {
+            http.insert(process, cluster.reserve_address()?);
+        }
         let mut deployment = Self {
-            processes: Processes::new(folder),
-            executable: executable.to_owned(),
-            ports: PortBlock::claim()?,
+            cluster,
+            grpc,
+            http,
             with_keys: true,
             postgres: PostgresServer::start(&folder.join("postgresql"), &POSTGRES)?,
             mariadb: MariaDbServer::start_as(Flavor::MariaDb, &folder.join("mariadb"), &[])?,
             nats: NatsServer::start(&folder.join("nats"), &[])?,
         };
-        // Keeps the folder, because the caller owns it and may need the logs.
+        // The caller owns the folder, and may need the servers' logs.
         deployment.postgres.keep_folder();
         deployment.mariadb.keep_folder();
         deployment.nats.keep_folder();
@@ -101,7 +166,7 @@ impl Deployment {
 
     /// The URLs of the shop, one for each process.
     pub fn shops(&self) -> [String; 2] {
-        Process::SHOPS.map(|process| format!("http://{}", self.http(process)))
+        Process::SHOPS.map(|process| format!("http://{}", self.http[&process]))
     }
 
     /// The database of a service on PostgreSQL.
@@ -117,28 +182,14 @@ impl Deployment {
     /// Kills a process with SIGKILL, and restarts it. First waits until all other processes have started,
     /// because a service exits if its database is down during its startup.
     pub async fn restart(&mut self, process: Process) -> Result<(), BoxError> {
-        let addresses: Vec<_> = Process::value_variants()
-            .iter()
-            .filter_map(|other| Some((*other, self.last_address(*other)?)))
-            .collect();
-        let have_started = async || -> Result<(), String> {
-            for (process, address) in &addresses {
-                let connected = TcpStream::connect(address).await;
-                connected.map_err(|error| format!("{process} is not listening: {error}"))?;
-            }
-            Ok(())
-        };
-        self.wait_until(have_started).await?;
+        self.wait_until_started().await?;
         // Blocks only this thread, so that the customers continue.
         block_in_place(|| -> Result<(), BoxError> {
             match process {
                 Process::PostgreSql => self.postgres.restart()?,
                 Process::MariaDb => self.mariadb.restart()?,
                 Process::Nats => self.nats.restart()?,
-                _ => {
-                    self.processes.kill(process)?;
-                    self.processes.start(process)?;
-                }
+                _ => self.cluster.restart(process)?,
             }
             Ok(())
         })
@@ -148,12 +199,27 @@ impl Deployment {
     pub async fn remove_keys(&mut self) -> Result<(), BoxError> {
         self.with_keys = false;
         for process in Process::SHOPS {
-            if let Some(program) = self.program(process)? {
-                self.processes.set_program(process, program);
-            }
-            self.restart(process).await?;
+            self.wait_until_started().await?;
+            block_in_place(|| self.cluster.kill(process))?;
+            self.start_service(process)?;
         }
         Ok(())
+    }
+
+    /// Waits until every process listens, which it does at the end of its startup. The database servers and
+    /// the broker need no wait, because starting one blocks until it is ready.
+    async fn wait_until_started(&mut self) -> Result<(), BoxError> {
+        // A process with both addresses binds the one for HTTP last.
+        let mut addresses = self.grpc.clone();
+        addresses.extend(self.http.clone());
+        let have_started = async || -> Result<(), String> {
+            for (process, address) in &addresses {
+                let connected = TcpStream::connect(address).await;
+                connected.map_err(|error| format!("{process} is not listening: {error}"))?;
+            }
+            Ok(())
+        };
+        self.wait_until(have_started).await
     }
 
     /// Waits until the shop takes orders.
@@ -184,81 +250,52 @@ impl Deployment {
         &mut self,
         poll: impl AsyncFnMut() -> Result<T, String>,
     ) -> Result<T, BoxError> {
-        let waited = self.processes.wait_until_ready(TIMEOUT, poll).await;
-        waited.map_err(|error| format!("{error}\n{}", self.processes.log_tails()).into())
+        // The patience also outlasts the half minute after which a message that has failed five times is
+        // retried.
+        let waited = self.cluster.wait_until_ready(PATIENCE, poll).await;
+        waited.map_err(|error| format!("{error}\n{}", self.cluster.log_tails()).into())
     }
 
-    /// The gRPC address of a coordinator or participant.
-    fn address(&self, process: Process) -> String {
-        self.ports.address(process as u16)
-    }
-
-    /// The address for HTTP.
-    fn http(&self, process: Process) -> String {
-        let grpc_ports = Process::value_variants().len() as u16;
-        self.ports.address(grpc_ports + process as u16)
-    }
-
-    /// The address that a process binds last during startup, so a connection to it shows that the process has
-    /// started. `None` for a database server or the broker, because starting one blocks until it is ready.
-    fn last_address(&self, process: Process) -> Option<String> {
-        match process {
-            Process::OrderService1
-            | Process::OrderService2
-            | Process::PaymentProvider
-            | Process::MailService => Some(self.http(process)),
-            Process::PostgreSql | Process::MariaDb | Process::Nats => None,
-            _ => Some(self.address(process)),
-        }
-    }
-
-    /// The command line of a process. None for a database server or the broker.
-    fn program(&self, process: Process) -> Result<Option<Program>, ProcessError> {
-        let coordinators = Process::COORDINATORS.map(|node| self.address(node));
-        let database = |url: String| format!("--database={url}");
-        let participant = |url: String| {
-            vec![
-                database(url),
-                format!("--listen={}", self.address(process)),
-                format!("--coordinators={}", coordinators.join(",")),
-            ]
-        };
+    /// Starts a process if it is one of the example's own services.
+    fn start_service(&mut self, process: Process) -> Result<(), ProcessError> {
         let broker = format!("--broker={}", self.nats.url());
-        let http = format!("--http={}", self.http(process));
-        let (role, mut options) = match process {
-            Process::Coordinator1 | Process::Coordinator2 | Process::Coordinator3 => {
-                let node = process as u16 + 1;
-                let arguments = self
-                    .processes
-                    .coordinator_arguments(process, "shop", node, &coordinators)?;
-                return Ok(Some(Program {
-                    executable: self.executable.clone(),
-                    arguments,
-                }));
-            }
+        let (subcommand, database, mut options) = match process {
             Process::OrderService1 | Process::OrderService2 => {
-                let mails = format!("--mails=http://{}/mails", self.http(Process::MailService));
-                let options = [participant(self.postgres("orders")), vec![broker, mails, http]];
-                ("order-service", options.concat())
+                let mails = format!("--mails=http://{}/mails", self.http[&Process::MailService]);
+                let mut options = vec![broker, mails];
+                if !self.with_keys {
+                    options.push("--without-keys".to_owned());
+                }
+                ("order-service", self.postgres("orders"), options)
             }
             Process::PaymentService => {
-                let provider = self.http(Process::PaymentProvider);
-                let charges = format!("--charges=http://{provider}/charges");
-                let options = [participant(self.postgres("payments")), vec![broker, charges]];
-                ("payment-service", options.concat())
+                let charges = format!(
+                    "--charges=http://{}/charges",
+                    self.http[&Process::PaymentProvider]
+                );
+                (
+                    "payment-service",
+                    self.postgres("payments"),
+                    vec![broker, charges],
+                )
             }
-            Process::StockService => ("stock-service", participant(self.mariadb())),
-            Process::PaymentProvider => ("payment-provider", vec![database(self.postgres("charges")), http]),
-            Process::MailService => ("mail-service", vec![database(self.postgres("mails")), http]),
-            Process::PostgreSql | Process::MariaDb | Process::Nats => return Ok(None),
+            Process::StockService => ("stock-service", self.mariadb(), Vec::new()),
+            Process::PaymentProvider => ("payment-provider", self.postgres("charges"), Vec::new()),
+            Process::MailService => ("mail-service", self.postgres("mails"), Vec::new()),
+            Process::Coordinator1 | Process::Coordinator2 | Process::Coordinator3 => return Ok(()),
+            Process::PostgreSql | Process::MariaDb | Process::Nats => return Ok(()),
         };
-        options.insert(0, role.to_owned());
-        if Process::SHOPS.contains(&process) && !self.with_keys {
-            options.push("--without-keys".to_owned());
+        if let Some(address) = self.grpc.get(&process) {
+            options.push(format!("--listen={address}"));
+            options.push(format!(
+                "--coordinators={}",
+                self.cluster.coordinators().join(",")
+            ));
         }
-        Ok(Some(Program {
-            executable: self.executable.clone(),
-            arguments: options,
-        }))
+        if let Some(address) = self.http.get(&process) {
+            options.push(format!("--http={address}"));
+        }
+        let command = vec![subcommand.to_owned(), format!("--database={database}")];
+        self.cluster.start_service(process, [command, options].concat())
     }
 }

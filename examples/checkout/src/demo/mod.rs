@@ -2,17 +2,13 @@
 //! the result.
 
 mod audit;
-mod books;
 mod customers;
 mod deployment;
-mod process;
 mod report;
 mod run;
 
-pub use audit::{Findings, audit};
-pub use books::{Books, Effects};
+pub use audit::{Books, Effects, Findings, audit};
 pub use customers::{Answer, Answers};
-pub use deployment::Deployment;
-pub use process::Process;
+pub use deployment::{Deployment, Process};
 pub use report::{Report, RunResult};
 pub use run::{Plan, run};

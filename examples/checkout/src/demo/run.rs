@@ -5,11 +5,9 @@ use std::time::Instant;
 use tokio::task::JoinSet;
 use unanimo_messages::BoxError;
 
-use crate::demo::audit::audit;
-use crate::demo::books;
+use crate::demo::audit::{audit, read_books};
 use crate::demo::customers::{Answer, Answers, click_twice};
-use crate::demo::deployment::Deployment;
-use crate::demo::process::Process;
+use crate::demo::deployment::{Deployment, Process};
 use crate::demo::report::{Report, RunResult};
 use crate::http_client::HttpClient;
 
@@ -65,7 +63,7 @@ async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> 
         }
     }
     let seconds = started.elapsed().as_secs_f64();
-    let books = books::read(deployment).await?;
+    let books = read_books(deployment).await?;
     let count = |is: fn(&Answer) -> bool| answers.values().filter(|[one, _]| is(one)).count();
     Ok(RunResult {
         customers: answers.len(),

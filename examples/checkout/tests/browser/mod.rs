@@ -12,9 +12,7 @@ use axum::{Json, Router};
 use checkout::page::{self, Progress};
 use serde_json::Value;
 use tokio::net::TcpListener;
-
-use crate::chromium::Chromium;
-use crate::until::until;
+use unanimo_harness::{Chromium, wait_until_blocking};
 
 const CLICK: &str = "document.querySelector('button').click()";
 const HAS_FORM: &str = "document.readyState === 'complete' && document.querySelector('form') !== null";
@@ -78,7 +76,7 @@ async fn a_click_or_reload_after_the_answer_places_no_second_order() {
     for action in [CLICK, "location.reload()"] {
         let shop = Arc::new(Shop::default());
         let mut browser = Chromium::open(&shop.serve().await);
-        until("the form", || browser.evaluate(HAS_FORM) == true);
+        wait_until_blocking("the form", || browser.evaluate(HAS_FORM) == true);
         // The observer runs before the browser can request the next page.
         let once_answered = format!(
             "new MutationObserver((_, observer) => {{
@@ -90,16 +88,16 @@ async fn a_click_or_reload_after_the_answer_places_no_second_order() {
         );
         browser.evaluate(&once_answered);
         browser.evaluate(CLICK);
-        until("the page of the order", || {
+        wait_until_blocking("the page of the order", || {
             browser.text().contains("Another order")
         });
 
         browser.evaluate("document.querySelector('a').click()");
-        until("the form again", || browser.evaluate(HAS_FORM) == true);
+        wait_until_blocking("the form again", || browser.evaluate(HAS_FORM) == true);
         assert!(browser.text().contains("Your last order is placed"));
         browser.evaluate("document.querySelector('[name=quantity]').value = 2");
         browser.evaluate(CLICK);
-        until("another order", || shop.quantities().len() > 1);
+        wait_until_blocking("another order", || shop.quantities().len() > 1);
         let mut quantities = shop.quantities();
         quantities.sort_by_key(Value::as_u64);
         assert_eq!(quantities, [1, 2], "{action}");
@@ -114,9 +112,9 @@ async fn an_order_that_a_proxy_refuses_is_retried_with_its_key() {
         ..Shop::default()
     });
     let mut browser = Chromium::open(&shop.serve().await);
-    until("the form", || browser.evaluate(HAS_FORM) == true);
+    wait_until_blocking("the form", || browser.evaluate(HAS_FORM) == true);
     browser.evaluate(CLICK);
-    until("the page of the order", || {
+    wait_until_blocking("the page of the order", || {
         browser.text().contains("Another order")
     });
     assert_eq!(shop.quantities().len(), 1);
@@ -129,10 +127,10 @@ async fn an_unknown_outcome_is_shown_as_unknown_and_keeps_the_key() {
         ..Shop::default()
     });
     let mut browser = Chromium::open(&shop.serve().await);
-    until("the form", || browser.evaluate(HAS_FORM) == true);
+    wait_until_blocking("the form", || browser.evaluate(HAS_FORM) == true);
     for _ in 0..2 {
         browser.evaluate(CLICK);
-        until("an answer", || !browser.text().contains("Ordering …"));
+        wait_until_blocking("an answer", || !browser.text().contains("Ordering …"));
         let text = browser.text();
         assert!(
             text.contains("cannot say whether your order was placed"),

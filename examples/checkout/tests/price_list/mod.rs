@@ -8,33 +8,19 @@ use checkout::shop::{Basket, answer};
 use serde_json::json;
 use tokio::net::TcpListener;
 use unanimo_client::{Client, Decision, IdempotencyKey, Operation};
-use unanimo_coordinator::Config;
-use unanimo_harness::{NodeConfig, PortBlock, PostgresServer, Processes};
+use unanimo_harness::{InProcessCluster, PATIENCE, PostgresServer, fresh_folder, wait_until};
 use unanimo_messages::{Database as _, PostgresConnector};
 use unanimo_participant::{Participant, ParticipantOptions};
 use unanimo_postgres::Postgres;
 
-use crate::until::{TIMEOUT, until};
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_for_a_delisted_item_is_a_mismatch_not_a_bad_request() {
-    let (folder, ports) = (tempfile::tempdir().unwrap(), PortBlock::claim().unwrap());
-    let [coordinator, service] = [0, 1].map(|index| ports.address(index));
-    let config = NodeConfig {
-        cluster: "shop",
-        node: 1,
-        listen: &coordinator,
-        data: &folder.path().join("coordinator"),
-        peers: vec![(1, coordinator.clone())],
-        // Long, so that a stalled disk does not time out a vote.
-        settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
-    };
-    let processes = Processes::<&str>::new(folder.path());
-    let config = Config::load(&processes.write_config("coordinator", config).unwrap()).unwrap();
-    tokio::spawn(unanimo_coordinator::run(config, pending()));
+    // A long voting timeout, so that a stalled disk does not time out a vote.
+    let nodes = InProcessCluster::start("shop", 1, "limits.voting_timeout_ms = 60000");
+    let (coordinator, service) = (nodes.address(), nodes.spare_address(0));
 
     let settings = [("max_prepared_transactions", "100")];
-    let server = PostgresServer::start(&folder.path().join("postgresql"), &settings).unwrap();
+    let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let url = server.url("postgres");
     let database = PostgresConnector::new(&url, None).await.unwrap();
     let sql = database.connect().await.unwrap();
@@ -48,14 +34,14 @@ async fn a_retry_for_a_delisted_item_is_a_mismatch_not_a_bad_request() {
     let participant = Participant::start(options, orders).await.unwrap();
     let serving = participant.clone();
     tokio::spawn(async move { serving.serve(listener, pending()).await });
-    until("the registration", || participant.statistics().registered);
+    wait_until("the registration", async || participant.statistics().registered).await;
 
     // An order that was placed before sofas left the price list. Its response was lost.
     let client = Client::connect("shop".parse().unwrap(), [&coordinator]).unwrap();
     let order = json!({ "customer": "ann", "item": "sofa", "quantity": 1, "cents": 99_900 });
     let branches = vec![("orders".parse().unwrap(), Operation::new(order.to_string()))];
     let first_attempt = IdempotencyKey::new("placed 1").unwrap();
-    let placed = client.submit_with_key(&first_attempt, branches, TIMEOUT).await;
+    let placed = client.submit_with_key(&first_attempt, branches, PATIENCE).await;
     assert_eq!(placed.unwrap().1, Decision::Commit);
 
     let sofa = json!({ "customer": "ann", "item": "sofa", "quantity": 1 });

@@ -2,12 +2,10 @@
 
 mod audit;
 mod books;
-mod processes;
-mod report;
+mod deployment;
 mod run;
 
 pub use audit::{Answers, audit};
 pub use books::{Books, ItemCount};
-pub use processes::{Process, Shop};
-pub use report::Report;
-pub use run::{open, run};
+pub use deployment::{Process, Shop};
+pub use run::{Report, open, run};

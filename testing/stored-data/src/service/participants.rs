@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use unanimo_client::{Client, HoldId, Operation, ParticipantId};
 use unanimo_coordinator::Config;
-use unanimo_harness::PortBlock;
+use unanimo_harness::{PATIENCE, PortBlock, wait_until};
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_messages::{BoxError, Event, Inbox, Outbox};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
@@ -19,7 +19,7 @@ use unanimo_postgres::{Postgres, PostgresOptions, Vote};
 
 use super::messages::message;
 use super::{MARIADB_RECORD, POSTGRES_RECORD};
-use crate::servers::{Server, TIMEOUT, wait_until};
+use crate::servers::Server;
 
 const CLUSTER: &str = "stored";
 
@@ -177,8 +177,8 @@ impl RunningMember {
         let (hold, order) = (HoldId::new(item).unwrap(), self.member.order(item, 0));
         let vote = match &self.holds {
             Holds::None => return,
-            Holds::Postgres(holds) => holds.hold(&hold, order, 10 * TIMEOUT).await,
-            Holds::MariaDb(holds) => holds.hold(&hold, order, 10 * TIMEOUT).await,
+            Holds::Postgres(holds) => holds.hold(&hold, order, 10 * PATIENCE).await,
+            Holds::MariaDb(holds) => holds.hold(&hold, order, 10 * PATIENCE).await,
         };
         assert_eq!(vote.unwrap(), Vote::Yes, "{} {item}", self.member.name);
     }
@@ -261,7 +261,7 @@ impl Cluster {
 
 async fn start_on_postgres(member: Member, url: &str, options: ParticipantOptions) -> (Participant, Holds) {
     let mut database = PostgresOptions::new(url, &options);
-    (database.lock_timeout, database.operation_timeout) = (TIMEOUT, TIMEOUT);
+    (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
     let postgres = Postgres::connect_with(database).await.unwrap();
     if !member.reserves {
         return (
@@ -276,7 +276,7 @@ async fn start_on_postgres(member: Member, url: &str, options: ParticipantOption
 
 async fn start_on_mariadb(member: Member, url: &str, options: ParticipantOptions) -> (Participant, Holds) {
     let mut database = MariaDbOptions::new(url, &options);
-    (database.lock_timeout, database.operation_timeout) = (TIMEOUT, TIMEOUT);
+    (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
     let mariadb = MariaDb::connect_with(database).await.unwrap();
     if !member.reserves {
         let xa = mariadb.xa().await.unwrap().operation(sell_on_mariadb);

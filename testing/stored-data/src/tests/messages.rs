@@ -1,6 +1,7 @@
 //! Messages, sagas and HTTP keys. The participants do not run here, so the tables are opened while branches
 //! in doubt have locks on them.
 
+use unanimo_harness::{PATIENCE, wait_until};
 use unanimo_messages::saga::{Sagas, Status};
 use unanimo_messages::{
     DeadLetters, Inbox, MariaDbConnector, Message, PostgresConnector, Refusals, RelayOptions,
@@ -8,7 +9,7 @@ use unanimo_messages::{
 
 use super::{RELEASES, facts, load};
 use crate::facts::DatabaseFacts;
-use crate::servers::{Server, TIMEOUT, scratch, wait_until};
+use crate::servers::{Server, scratch};
 use crate::service::broker::Broker;
 use crate::service::messages::{
     CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, message, send, unreadable,
@@ -37,7 +38,7 @@ async fn messages_sagas_and_http_keys_continue_on_mariadb() {
 async fn check_all<D: Connector>(server: &Server, facts: &DatabaseFacts) {
     let url = server.url();
     // A second start finds the tables as the first has left them.
-    let started = tokio::time::timeout(TIMEOUT, async {
+    let started = tokio::time::timeout(PATIENCE, async {
         service::start::<D>(&url).await;
         service::start::<D>(&url).await
     });

@@ -4,11 +4,11 @@ use std::process::Command;
 
 use unanimo_client::{Client, Decision, IdempotencyKey, Operation, ParticipantId};
 use unanimo_coordinator::Operator;
-use unanimo_harness::PortBlock;
+use unanimo_harness::{PATIENCE, PortBlock, wait_until};
 use unanimo_messages::{MariaDbConnector, PostgresConnector};
 
 use super::{RELEASES, facts, file, load};
-use crate::servers::{Server, TIMEOUT, scratch, wait_until};
+use crate::servers::{Server, scratch};
 use crate::service::broker::Broker;
 use crate::service::messages::{mark, message};
 use crate::service::participants::{Cluster, GATE, MEMBERS, Member};
@@ -36,7 +36,7 @@ async fn branches_in_doubt_are_resolved_and_holds_are_kept() {
 }
 
 async fn check(release: &str, cluster: &Cluster) {
-    let started = tokio::time::timeout(TIMEOUT, async {
+    let started = tokio::time::timeout(PATIENCE, async {
         let postgres: PostgresConnector = service::start(&cluster.postgres.url()).await;
         let mariadb: MariaDbConnector = service::start(&cluster.mariadb.url()).await;
         cluster.start_coordinator();
@@ -67,7 +67,7 @@ async fn check(release: &str, cluster: &Cluster) {
         let repeated = IdempotencyKey::new("applied").unwrap();
         let branches = MEMBERS.map(|member| member.branch("applied", 0)).to_vec();
         let (id, decision) = client
-            .submit_with_key(&repeated, branches, TIMEOUT)
+            .submit_with_key(&repeated, branches, PATIENCE)
             .await
             .unwrap();
         let stored = &facts(release).transactions["applied"];
@@ -103,7 +103,7 @@ async fn check(release: &str, cluster: &Cluster) {
 }
 
 async fn commit(client: &Client, branches: Vec<(ParticipantId, Operation)>) {
-    let decision = client.submit(client.new_transaction(), branches, TIMEOUT).await;
+    let decision = client.submit(client.new_transaction(), branches, PATIENCE).await;
     assert_eq!(decision.unwrap(), Decision::Commit);
 }
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use unanimo_harness::wait_until;
 use unanimo_messages::saga::{Sagas, Status};
 use unanimo_messages::{DeadLetters, Inbox, Refusals, RelayOptions};
 
 use crate::facts::DatabaseFacts;
-use crate::servers::{Server, wait_until};
+use crate::servers::Server;
 use crate::service::broker::Broker;
 use crate::service::messages::{
     CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, message, send, unreadable,

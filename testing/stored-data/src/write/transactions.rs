@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use tokio::runtime::Runtime;
 use unanimo_client::{Decision, IdempotencyKey};
+use unanimo_harness::{PATIENCE, wait_until};
 
-use crate::servers::{TIMEOUT, wait_until};
 use crate::service::participants::{Cluster, GATE, MEMBERS, STAGE};
 
 /// The gate votes after the members have died, after the coordinator has died, and never.
@@ -23,7 +23,10 @@ pub(super) fn write(cluster: &Cluster, own: &Runtime) -> BTreeMap<String, String
         let (client, key) = (client.clone(), key.to_owned());
         own.spawn(async move {
             let checked = IdempotencyKey::new(&key).unwrap();
-            let (id, decision) = client.submit_with_key(&checked, branches, TIMEOUT).await.unwrap();
+            let (id, decision) = client
+                .submit_with_key(&checked, branches, PATIENCE)
+                .await
+                .unwrap();
             assert_eq!(decision, Decision::Commit);
             (key, id.to_string())
         })
