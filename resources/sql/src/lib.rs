@@ -1,4 +1,4 @@
-//! The SQL layer under Unanimo's participants, outbox, consumers, sagas and HTTP keys.
+//! Internal to Unanimo: the SQL layer under its participants, outbox, consumers, sagas and HTTP keys.
 //!
 //! All of them run the library's statements, and a service's own, on connections to the service's database.
 //! This crate has what they share:
@@ -12,9 +12,9 @@
 //!   and [`redact`] keeps the data of rows out of errors.
 //! - [`schema`] migrates and checks the library's own tables.
 //!
-//! The crate is internal: services name `unanimo-postgres`, `unanimo-mariadb`, `unanimo-messages` or
-//! `unanimo-http`, which re-export what they need. It knows nothing of the commit protocol, so a service that
-//! only sends messages compiles neither gRPC nor a journal.
+//! Any release may change this crate's interface. Services name `unanimo-postgres`, `unanimo-mariadb`,
+//! `unanimo-messages` or `unanimo-http`, which re-export what they need. It knows nothing of the commit
+//! protocol, so a service that only sends messages compiles neither gRPC nor a journal.
 
 pub mod check;
 mod database;

@@ -156,6 +156,7 @@ impl CheckedConnection {
         self.replies == Replies::InSync && self.is_usable()
     }
 
+    /// Says goodbye to the server, and closes the connection.
     pub async fn close(self) {
         // A failed disconnect does not matter: the server notices the closed connection.
         let _ = self.connection.disconnect().await;

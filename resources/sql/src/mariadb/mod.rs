@@ -1,9 +1,5 @@
 //! The library's own connections to MariaDB and MySQL: connection strings, TLS and dialling.
 
-// The border to the project's other crates; the names that services use are documented, and re-exported
-// there.
-#![allow(missing_docs)]
-
 pub mod baseline;
 pub mod checked;
 pub mod connection_string;

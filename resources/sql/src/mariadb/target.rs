@@ -97,6 +97,8 @@ pub struct Target {
 }
 
 impl Target {
+    /// Adds the library's own settings to the driver's `opts`. With `tls` and without `issuers`, the system's
+    /// trust store verifies the server.
     pub fn new(
         opts: Opts,
         mut tls: Option<SslOpts>,
@@ -128,6 +130,7 @@ impl Target {
         }
     }
 
+    /// Opens a connection, with the password and the certificates that the files contain at this moment.
     pub async fn connect(&self) -> Result<Conn, ConnectionError> {
         let mut opts = OptsBuilder::from_opts(self.opts.clone());
         if let Some(file) = &self.password_file {

@@ -33,6 +33,7 @@ const STANDBY_WAIT: &str = "SyncRepWaitForLSN";
 
 /// A connection with its prepared statements. Dropping it closes its socket.
 pub struct Connection {
+    /// The driver's client, for statements that bypass the cache.
     pub client: Client,
     /// Whether a pooler may run the next transaction in another session of the server, which lacks these
     /// statements.
@@ -46,6 +47,7 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Logs in, and spawns the task that drives the connection.
     pub async fn open(
         config: &Config,
         tls: Option<MakeRustlsConnect>,
@@ -123,6 +125,7 @@ impl Connection {
         self.client.clear_type_cache();
     }
 
+    /// Empties the caches of statements and types, which a migration may have outdated.
     pub fn forget_all(&self) {
         self.statements().clear();
         self.client.clear_type_cache();
@@ -183,4 +186,5 @@ pub fn column(row: Option<&SimpleQueryRow>, index: usize) -> &str {
         .unwrap_or_default()
 }
 
+/// The result of a query.
 pub type Rows = Result<Vec<Row>, tokio_postgres::Error>;

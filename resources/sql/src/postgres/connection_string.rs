@@ -93,6 +93,7 @@ pub enum Roots {
 /// A parsed connection string.
 #[derive(Clone, Debug)]
 pub struct ConnectionString {
+    /// The settings that `tokio-postgres` understands by itself.
     pub config: Config,
     /// The checks of the server's certificate. None without TLS.
     pub trust: Option<Trust>,
@@ -103,6 +104,8 @@ pub struct ConnectionString {
 }
 
 impl ConnectionString {
+    /// Parses a URL or a list of `key=value`. As in libpq, the environment supplies the settings that the
+    /// text omits.
     pub fn parse(text: &str) -> Result<Self, UrlError> {
         Self::parse_in(text, &|name| {
             std::env::var(name).ok().filter(|value| !value.is_empty())

@@ -9,8 +9,7 @@ use unanimo_dial::ClientCertificate;
 
 use super::connection_string::{ConnectionString, Trust};
 use super::tls::TlsError;
-
-pub use crate::sql::BoxError;
+use crate::BoxError;
 
 /// A PostgreSQL driver. The library opens, prepares and rolls back the SQL transaction of an operation on the
 /// driver's own connection, so that a service can use the driver of its choice.

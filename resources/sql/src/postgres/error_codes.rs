@@ -3,7 +3,8 @@
 use tokio_postgres::error::SqlState;
 use unanimo_core::causes;
 
-use super::driver::{BoxError, Cause, Driver};
+use super::driver::{Cause, Driver};
+use crate::BoxError;
 
 /// The errors with which the server ends a session whose transaction was idle, or open, for too long.
 pub const TRANSACTION_TIMEOUTS: [&str; 2] = ["25P03", "25P04"];

@@ -9,15 +9,15 @@ use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use unanimo_core::Timestamp;
-use unanimo_core::TransactionId;
+use unanimo_core::{Timestamp, TransactionId};
 use unanimo_dial::ClientCertificate;
 
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
-use super::driver::{BoxError, Cause, Driver};
+use super::driver::{Cause, Driver};
 use super::error_codes::has_code;
 use super::tls::{Tls, TlsError};
+use crate::BoxError;
 
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or
 /// not at all.

@@ -12,11 +12,12 @@ use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
 use unanimo_core::{error_chain, trim_secret};
 use unanimo_dial::{HostAddresses, explain_certificate_error};
 
-use super::driver::{BoxError, Cause, Driver};
+use super::driver::{Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};
 use super::passfile;
 use super::quoting::identifier;
 use super::sql::{Sql, TokioPostgres};
+use crate::BoxError;
 use crate::drivers::{REACHES_SERVER, UNSUPPORTED};
 
 /// Default timeouts, which the connection string can change. The operating system's defaults are minutes to
@@ -105,6 +106,7 @@ pub struct Target {
 }
 
 impl Target {
+    /// Adds timeouts and TCP keepalive where `config` has none, so that a dead server is noticed.
     pub fn new(mut config: Config, role: Option<String>, password_file: Option<PathBuf>) -> Self {
         if config.get_connect_timeout().is_none() {
             config.connect_timeout(CONNECT_TIMEOUT);
@@ -219,6 +221,7 @@ impl Target {
         Ok(checks_client)
     }
 
+    /// Opens a connection of the service's driver, and sets its role.
     pub async fn connect<D: Driver>(&self, driver: &D) -> Result<D::Connection, ConnectionError> {
         let mut connection = self.open(driver, &self.config).await?;
         // Skipped behind a pooler, because the role would leak to its other clients. `check_pooler` returns

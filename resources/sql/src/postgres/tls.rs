@@ -79,6 +79,7 @@ enum Issuers {
 }
 
 impl Tls {
+    /// Fails if the trusted issuers cannot be read.
     pub fn new(trust: &Trust) -> Result<Self, TlsError> {
         let verifier = Verifier::new(trust)?;
         let issuers = match trust {
@@ -94,6 +95,7 @@ impl Tls {
         })
     }
 
+    /// Adds the certificate with which the client logs in. Fails if its files cannot be read.
     pub fn with_client_certificate(mut self, certificate: &ClientCertificate) -> Result<Self, TlsError> {
         certificate.read(&provider())?;
         self.client_certificate = Some(certificate.clone());

@@ -13,7 +13,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
 use tokio_rustls::TlsConnector;
 
-use crate::postgres::driver::BoxError;
+use crate::BoxError;
 use crate::postgres::replication::{Replication, Socket, malformed, refusal};
 use crate::postgres::server_certificate::end_point_hash;
 

@@ -3,6 +3,7 @@
 
 mod login;
 
+use std::borrow::Cow;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,8 +11,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::postgres::driver::BoxError;
-use crate::postgres::error_fields::error_field;
+use crate::BoxError;
 
 /// Minimum buffer for a read.
 const READ_BYTES: usize = 16 << 10;
@@ -170,6 +170,13 @@ fn refusal(content: &[u8]) -> BoxError {
 
 fn malformed() -> BoxError {
     "the server's reply violates the PostgreSQL protocol".into()
+}
+
+/// The field with this tag in the body of an `ErrorResponse`.
+fn error_field(body: &[u8], tag: u8) -> Option<Cow<'_, str>> {
+    let mut fields = body.split(|byte| *byte == 0);
+    let found = fields.find_map(|field| field.strip_prefix(&[tag]));
+    found.map(String::from_utf8_lossy)
 }
 
 #[cfg(test)]
