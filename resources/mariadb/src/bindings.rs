@@ -6,9 +6,10 @@ use futures::future::BoxFuture;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Row, from_row_opt};
 use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
+use unanimo_sql::mariadb::server_error::ServerError;
 use unanimo_sql::schema::BINDINGS;
 
-use crate::checks::{ServerError, prepare_tables};
+use crate::checks::prepare_tables;
 use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
 use crate::connections::failure::NO_TABLE;
 use crate::connections::session::BEGIN;

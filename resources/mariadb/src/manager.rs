@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use unanimo_participant::ParticipantOptions;
 use unanimo_sql::mariadb::connection_string::{ConnectError, parse};
+use unanimo_sql::mariadb::target::Target;
 use unanimo_sql::pool_size;
 
 use crate::branch::database::{Database, Promises};
 use crate::checks::{check, check_xa, with_check_timeout};
-use crate::connections::connection::Target;
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};

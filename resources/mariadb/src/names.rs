@@ -3,7 +3,7 @@
 use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
-pub(crate) use unanimo_sql::mariadb::target::LOCKS;
+use unanimo_sql::mariadb::target::LOCKS;
 
 use crate::flavor::Flavor;
 

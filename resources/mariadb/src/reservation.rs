@@ -25,22 +25,24 @@ use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
     parse_operation, refusal_reason,
 };
+use unanimo_sql::BoxError;
+use unanimo_sql::loan::mariadb::RELEASE_GUARD;
+use unanimo_sql::mariadb::sql::Sql;
 
 use crate::bindings::Bindings;
 use crate::branch::branches::Branch;
 use crate::branch::database::Database;
 use crate::connections::deadline::with_timeout;
-use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{BEGIN, RELEASE_GUARD};
-use crate::connections::sql::Sql;
-use crate::hold_table;
+use crate::connections::failure::Failure;
+use crate::connections::session::BEGIN;
 use crate::metrics::count_stray_commit;
 use crate::names::{Names, Redo};
-use crate::table;
+use crate::{hold_table, table};
 use decision_statements::{DecisionStatements, key};
 use group_commit::GroupCommit;
-pub use holds::Holds;
 use journal::ReservationJournal;
+
+pub use holds::Holds;
 
 /// A service that reserves the resources of an operation, such as an item of the stock, and confirms or
 /// cancels the reservation after the decision.

@@ -12,10 +12,10 @@ use unanimo_participant::{
     BindingTable, Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager,
     TransactionId, parse_operation, refusal_reason,
 };
+use unanimo_sql::BoxError;
+use unanimo_sql::mariadb::sql::Sql;
 
 use crate::bindings::Bindings;
-use crate::connections::failure::BoxError;
-use crate::connections::sql::Sql;
 use crate::names::Redo;
 use crate::xa_branch::XaBranches;
 

@@ -9,9 +9,8 @@ use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection, Ro
 use tokio::time::timeout;
 use unanimo_postgres::tokio_postgres::Config;
 use unanimo_postgres::tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
-use unanimo_postgres::{
-    BoxError, Cause, ClientCertificate, Driver, TlsError, Trust, read_key_pair, read_root_pem, urls,
-};
+use unanimo_postgres::{BoxError, Cause, ClientCertificate, Driver, TlsError, Trust, urls};
+use unanimo_sql::postgres::tls::{read_key_pair, read_root_pem};
 
 use crate::version::{VERIFIES_HOSTADDR, parse, simple_query};
 

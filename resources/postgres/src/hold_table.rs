@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use unanimo_core::{Hold, HoldId};
 use unanimo_participant::{Settlement, TransactionId};
+use unanimo_sql::postgres::quoting::literal;
 
 use crate::marks::OPEN_TRANSACTION_ID;
-use crate::names::{Names, literal};
+use crate::names::Names;
 
 pub(crate) const TABLE: &str = "unanimo_holds";
 

@@ -71,8 +71,6 @@ pub use unanimo_sql::postgres::server_error::ServerError;
 pub use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 pub use unanimo_sql::postgres::target::ConnectionError;
 pub use unanimo_sql::postgres::tls::TlsError;
-#[doc(hidden)]
-pub use unanimo_sql::postgres::tls::{read_key_pair, read_root_pem};
 pub use unanimo_sql::schema::TableError;
 pub use unanimo_sql::{BoxError, ClientCertificate, ClientCertificateError, WrongSetting};
 

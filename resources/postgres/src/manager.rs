@@ -14,16 +14,16 @@ use unanimo_participant::{
     ResourceError, ResourceManager, TransactionId,
 };
 use unanimo_sql::pool_size;
+use unanimo_sql::postgres::connection_string::ConnectionString;
 use unanimo_sql::postgres::connector::ConnectError;
+use unanimo_sql::postgres::driver::{Driver, create_driver};
+use unanimo_sql::postgres::sql::TokioPostgres;
+use unanimo_sql::postgres::target::{Target, with_setup_timeout};
 
 use crate::branch::operation::{self, BoxedQueries, Queries, Run};
 use crate::checks::check::{check, check_pooler};
 use crate::checks::start::StartCheck;
-use crate::connections::connection_string::ConnectionString;
-use crate::connections::driver::{Driver, create_driver};
 use crate::connections::pool::Pool;
-use crate::connections::sql::TokioPostgres;
-use crate::connections::target::{Target, with_setup_timeout};
 use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};

@@ -4,8 +4,9 @@
 
 use unanimo_core::RequestHash;
 use unanimo_participant::TransactionId;
+use unanimo_sql::postgres::quoting::literal;
 
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names};
 
 /// The name of the table. The server finds it by the connection's `search_path`.
 pub(crate) const TABLE: &str = "unanimo_marks";

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use unanimo_participant::{Bytes, ClusterId, ParticipantId, TransactionId};
-pub(crate) use unanimo_sql::postgres::quoting::{identifier, literal};
+use unanimo_sql::postgres::quoting::literal;
 
 /// Maximum length of an `application_name`. The server truncates longer ones silently.
 const APPLICATION_NAME_BYTES: usize = 63;
@@ -161,6 +161,7 @@ pub(crate) fn with_literals(statement: &str, parameters: &[&str]) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use unanimo_sql::postgres::quoting::identifier;
 
     fn names(participant: &str) -> Names {
         Names {

@@ -2,8 +2,9 @@
 //! in a table of its own.
 
 use unanimo_participant::TransactionId;
+use unanimo_sql::postgres::quoting::literal;
 
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names};
 use crate::{marks, reservation_table};
 
 /// How the server stores a promise.

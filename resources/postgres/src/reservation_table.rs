@@ -8,10 +8,11 @@ use std::time::Duration;
 use tokio_postgres::SimpleQueryRow;
 use unanimo_core::RequestHash;
 use unanimo_participant::{ResourceError, Settlement, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::quoting::literal;
 
-use crate::connections::connection::column;
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
-use crate::names::{Names, literal};
+use crate::names::Names;
 use crate::promise_age::age_seconds;
 use crate::row_key::use_index;
 use crate::scope::Scope;

@@ -4,18 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mysql_async::Params;
-use mysql_async::Row;
 use mysql_async::prelude::{FromRow, FromValue};
+use mysql_async::{Params, Row};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::BUSY;
 use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
+use unanimo_sql::mariadb::target::{ConnectionError, Target};
 
 use super::branches::{Branches, Call};
 use super::kill::end_connections;
-use crate::connections::connection::{ConnectionError, Target};
 use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };

@@ -8,9 +8,9 @@ use mysql_async::{Conn, Row};
 use tokio::time::timeout;
 use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
+use unanimo_sql::mariadb::server_error::ServerError;
 use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, Schema, account, prepare};
 
-use super::error::ServerError;
 use crate::connections::failure::{XA_DENIED, code};
 use crate::flavor::Flavor;
 use crate::table::IS_READ_ONLY;

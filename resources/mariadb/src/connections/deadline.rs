@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use unanimo_participant::ResourceError;
+use unanimo_sql::BoxError;
 
-use super::failure::{BoxError, Failure};
+use super::failure::Failure;
 
 /// Statement timeout, long enough for a wait for the disk. After a timeout the server may still complete the
 /// statement.

@@ -8,7 +8,7 @@ use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::shared_journal::UNREGISTERED;
 use unanimo_participant::{ResourceError, TransactionId};
-pub(crate) use unanimo_sql::BoxError;
+use unanimo_sql::BoxError;
 use unanimo_sql::redact::{mariadb_message, redacted_chain};
 
 /// `XAER_NOTA`.

@@ -5,5 +5,3 @@ pub(crate) mod failure;
 pub(crate) mod kill;
 pub(crate) mod pool;
 pub(crate) mod session;
-
-pub(crate) use unanimo_sql::mariadb::{checked, sql, target as connection};

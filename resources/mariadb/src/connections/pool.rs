@@ -7,9 +7,9 @@ use mysql_async::prelude::Queryable as _;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_sql::Dialer;
 use unanimo_sql::mariadb::baseline::Baseline;
+use unanimo_sql::mariadb::checked::CheckedConnection;
+use unanimo_sql::mariadb::target::{ConnectionError, Target};
 
-use super::checked::CheckedConnection;
-use super::connection::{ConnectionError, Target};
 use super::deadline::with_timeout;
 use crate::flavor::Flavor;
 use crate::names::Names;

@@ -11,14 +11,14 @@ use mysql_async::prelude::FromRow;
 use mysql_async::{Params, Row};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
 use unanimo_participant::TransactionId;
+use unanimo_sql::BoxError;
+use unanimo_sql::loan::mariadb::RELEASE_GUARD;
+use unanimo_sql::mariadb::checked::CheckedConnection;
+use unanimo_sql::mariadb::sql::Sql;
 
-use super::checked::CheckedConnection;
-use super::failure::{BoxError, Failure, MAY_ROLL_BACK, log_if_fault};
+use super::failure::{Failure, MAY_ROLL_BACK, log_if_fault};
 use super::pool::Lease;
-use super::sql::Sql;
 use crate::flavor::Flavor;
-
-pub(crate) use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
 
 /// Begins an SQL transaction with its guard. Only such a transaction may write in the read-only sessions of
 /// reservations.

@@ -7,11 +7,11 @@ use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Position};
 use unanimo_participant::database::LocalHealth;
 use unanimo_participant::shared_journal::SharedState;
+use unanimo_sql::BoxError;
+use unanimo_sql::mariadb::target::Target;
 
 use super::processes::{self, ProcessState};
 use super::{Journal, tables};
-use crate::connections::connection::Target;
-use crate::connections::failure::BoxError;
 use crate::names::Names;
 
 /// With read committed each statement sees the latest commits, even after it has waited for a lock. The

@@ -15,6 +15,7 @@ use unanimo_participant::shared_journal::{
     CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
 };
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 
 use super::report_if_ended;
 use crate::branch::branches::{Branch, Call};
@@ -23,7 +24,7 @@ use crate::connections::deadline::{
     TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
 use crate::connections::failure::Failure;
-use crate::connections::session::{BEGIN, RELEASE_GUARD, Session, with_literals};
+use crate::connections::session::{BEGIN, Session, with_literals};
 use crate::journal::{LivenessLock, tables};
 
 /// Interval at which a waiting operation checks whether the cluster has confirmed the generation.

@@ -6,10 +6,12 @@ use unanimo_participant::database::reservations::steps::{
     Claim, End, HoldChange, Release, StoredFault, StoredHold,
 };
 use unanimo_participant::database::reservations::{NewHold, Steps};
+use unanimo_sql::BoxError;
+use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 
 use super::{Reservation, Reservations};
-use crate::connections::failure::{BoxError, Failure};
-use crate::connections::session::{RELEASE_GUARD, Session};
+use crate::connections::failure::Failure;
+use crate::connections::session::Session;
 use crate::hold_table;
 use crate::names::Names;
 

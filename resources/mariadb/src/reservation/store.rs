@@ -5,10 +5,11 @@ use unanimo_core::{HoldId, Vote};
 use unanimo_participant::database::HoldExpiry;
 use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Request, ReservationStore, steps};
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+use unanimo_sql::BoxError;
 
 use super::cancelled_call::kill_if_cancelled;
 use super::{Reservation, Reservations, report_if_ended};
-use crate::connections::failure::{BoxError, ENDED, Failure};
+use crate::connections::failure::{ENDED, Failure};
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::hold_table;
 

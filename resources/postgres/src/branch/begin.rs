@@ -5,13 +5,15 @@
 //! has pipelined behind it would run in autocommit mode. So the service's SQL waits for the reply.
 
 use unanimo_participant::TransactionId;
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::error_codes::has_state;
 
 use super::commit_guard;
 use super::reset::{READ_POOLER_SETTINGS, Reset};
 use super::session::{Session, explain_error};
 use super::settings::SessionSettings;
-use crate::connections::driver::{BoxError, Driver};
-use crate::connections::failure::{Failure, has_state};
+use crate::connections::failure::Failure;
 use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::SETTING;

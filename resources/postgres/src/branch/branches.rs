@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::TransactionId;
+use unanimo_sql::postgres::driver::Driver;
 
 use super::session::Session;
-use crate::connections::driver::Driver;
 
 /// A branch that may have locks or changes at the server.
 pub(crate) enum Branch<D: Driver> {
@@ -194,7 +194,7 @@ mod tests {
     use unanimo_core::Timestamp;
 
     use super::*;
-    use crate::connections::sql::TokioPostgres;
+    use crate::TokioPostgres;
 
     #[test]
     fn recorded_branches_are_not_awaited_and_may_be_interrupted() {

@@ -6,7 +6,7 @@
 
 pub(crate) use unanimo_sql::loan::postgres::SET_GUARD as SET;
 
-use crate::connections::driver::BoxError;
+use unanimo_sql::BoxError;
 
 /// Precedes the library's own commit. Unlike a `close` by name, it succeeds if the service has run `close
 /// all` itself.

@@ -2,11 +2,12 @@
 
 use tokio_postgres::SimpleQueryRow;
 use unanimo_participant::{LockHolder, ResourceError, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::quoting::literal;
 
 use super::branches::Branches;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
-use crate::names::{Names, literal};
+use crate::names::Names;
 use crate::server::Server;
 
 /// The columns of `pg_locks` that identify a lock.

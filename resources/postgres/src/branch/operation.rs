@@ -7,8 +7,7 @@ use futures::future::{BoxFuture, ready};
 use serde::de::DeserializeOwned;
 use unanimo_core::Vote;
 use unanimo_participant::{Bytes, parse_operation, refusal_reason};
-
-use crate::connections::driver::BoxError;
+use unanimo_sql::BoxError;
 
 /// A service's function for an SQL transaction: an `async` function or closure that takes the connection, and
 /// the operation if there is one.

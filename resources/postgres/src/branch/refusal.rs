@@ -4,10 +4,10 @@ use tokio::time::timeout;
 use unanimo_core::BUSY;
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Preparation, ResourceError};
+use unanimo_sql::postgres::driver::Driver;
 
 use super::branches::Call;
 use super::session::Session;
-use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::server::{Server, TIMEOUT};
 

@@ -9,11 +9,11 @@
 //! round trip with `PREPARE TRANSACTION`, and it avoids what the server cannot prepare.
 
 use unanimo_sql::loan::postgres::FIRE_TRIGGERS;
+use unanimo_sql::postgres::quoting::{identifier, literal};
 
 use super::commit_guard;
 use super::settings::SessionSettings;
 use crate::marks::SETTING;
-use crate::names::{identifier, literal};
 use crate::scope::Scope;
 
 /// Selects the SQL that restores what a pooler has set in this session: its `connect_query`, and the client's

@@ -6,15 +6,18 @@ use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, RequestHash, causes};
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::{Cause, Driver};
+use unanimo_sql::postgres::error_codes::has_state;
+use unanimo_sql::postgres::quoting::literal;
 
 use super::reset::Reset;
 use super::{commit_guard, standby_barrier};
-use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
-use crate::connections::failure::{Failure, has_state, is_stale, is_type_mismatch, log_if_fault};
+use crate::connections::failure::{Failure, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
 use crate::marks::{self, SETTING};
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names};
 use crate::server::{Server, TIMEOUT};
 
 pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK), made it read-only, or changed \

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::connections::target::CLIENT_CHECK;
-use crate::names::literal;
+use unanimo_sql::postgres::quoting::literal;
+use unanimo_sql::postgres::target::CLIENT_CHECK;
+
 use crate::scope::Scope;
 
 /// The settings of a session that runs a service's SQL.

@@ -7,12 +7,13 @@
 
 use std::sync::LazyLock;
 
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::quoting::literal;
+
 use crate::connections::failure::Failure;
 use crate::journal::tables::RUN;
 use crate::marks;
-use crate::names::literal;
 use crate::server::Server;
 
 /// An SQL expression to select before a commit: the server's start time (`RUN`) and the commit's

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use tokio_postgres::error::SqlState;
 use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::error_codes::has_code;
 use unanimo_sql::schema::BINDINGS;
 
 use super::failover::FailoverCheck;
 use super::start::StartCheck;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
-use crate::connections::failure::has_code;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table::has_reserved;

@@ -3,14 +3,15 @@
 use tokio_postgres::error::SqlState;
 use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{POSTGRES_SETTINGS, UnsafeServer, refuse};
+use unanimo_sql::postgres::connection::{Connection, column};
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::error_codes::has_code;
+use unanimo_sql::postgres::quoting::identifier;
+use unanimo_sql::postgres::server_error::ServerError;
 use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, RESERVATIONS, prepare};
 
-use super::error::ServerError;
-use crate::connections::connection::{Connection, column};
-use crate::connections::driver::Driver;
-use crate::connections::failure::{Failure, has_code};
+use crate::connections::failure::Failure;
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
-use crate::names::identifier;
 use crate::options::PostgresOptions;
 
 /// The first version with `pg_current_xact_id_if_assigned`.

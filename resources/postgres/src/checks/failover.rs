@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
 
 use super::check::TIMELINE;
 use super::start::StartCheck;
 use super::sweep::PromiseSweep;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
 use crate::connections::pool::Lease;
 use crate::server::{READ_ONLY, Server};
 

@@ -6,5 +6,3 @@ pub(crate) mod failover;
 pub(crate) mod other_schemas;
 pub(crate) mod start;
 pub(crate) mod sweep;
-
-pub(crate) use unanimo_sql::postgres::server_error as error;

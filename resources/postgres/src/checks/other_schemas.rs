@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use unanimo_participant::ResourceError;
+use unanimo_sql::postgres::connection::column;
 
-use crate::connections::connection::column;
 use crate::marks;
 use crate::server::{PreparedTransaction, Server};
 

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::OnceCell;
 use unanimo_participant::ResourceError;
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::server_error::ServerError;
+use unanimo_sql::postgres::target::with_setup_timeout;
 use unanimo_sql::schema::{RESERVATIONS, Schema, prepare};
 
 use super::check::CheckedServer;
-use super::error::ServerError;
 use super::other_schemas::list_own_prepared;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
 use crate::connections::pool::Pool;
-use crate::connections::target::with_setup_timeout;
 use crate::limits::ProcessDemand;
 use crate::promise_kind::PromiseKind;
 use crate::reservation_table as table;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use unanimo_participant::database::{count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
 
 use super::start::StartCheck;
 use crate::branch::branches::Branches;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
 use crate::journal::tables;
 use crate::metrics::Metrics;
 use crate::promise_age::ORPHAN_AGE;

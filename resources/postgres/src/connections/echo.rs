@@ -3,7 +3,7 @@
 //! sqlx does not count the reply to a `COPY` whose `finish` is dropped, and hands it to the next statement. A
 //! commit would then seem to succeed before the server has answered it.
 
-use super::driver::BoxError;
+use unanimo_sql::BoxError;
 
 /// A sentinel text that this library selects along with its own statements, to verify that a reply belongs to
 /// them.

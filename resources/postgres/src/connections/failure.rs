@@ -7,11 +7,10 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::{Cause, Driver};
 use unanimo_sql::postgres::error_codes::TRANSACTION_TIMEOUTS;
-pub(crate) use unanimo_sql::postgres::error_codes::{has_code, has_state, is_read_only};
 use unanimo_sql::redact::{postgres_message, redacted_chain};
-
-use super::driver::{BoxError, Cause, Driver};
 
 /// Why an operation or a statement failed.
 #[derive(Debug)]

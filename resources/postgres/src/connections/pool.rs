@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
-use unanimo_sql::Dialer;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::error_codes::has_state;
+use unanimo_sql::postgres::target::{ConnectionError, Target};
+use unanimo_sql::{BoxError, Dialer};
 
 use super::cache_expiry::CacheExpiry;
-use super::driver::{BoxError, Driver};
-use super::failure::has_state;
-use super::target::{ConnectionError, Target};
 
 /// Finds a session of this run that has waited for a synchronous standby for most of a statement's timeout.
 /// Resets the role, because the configured role is not allowed to see the wait events of the login user's
@@ -181,7 +181,7 @@ mod tests {
     use unanimo_harness::PostgresServer;
 
     use super::*;
-    use crate::connections::sql::TokioPostgres;
+    use crate::TokioPostgres;
 
     const TIMEOUT: Duration = Duration::from_secs(120);
 

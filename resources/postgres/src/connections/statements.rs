@@ -2,9 +2,12 @@
 
 use std::sync::LazyLock;
 
-use super::driver::{BoxError, Driver};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::quoting::literal;
+
 use super::pool::Lease;
-use crate::names::{literal, with_literals};
+use crate::names::with_literals;
 
 /// A statement with up to nine parameters, `$1` to `$9`.
 pub(crate) struct Statement {

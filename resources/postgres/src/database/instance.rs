@@ -10,6 +10,7 @@ use unanimo_core::{BUSY, Vote};
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
 use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
+use unanimo_sql::postgres::driver::Driver;
 
 use super::journal_client::JournalClient;
 use super::sessions::Sessions;
@@ -23,7 +24,6 @@ use crate::checks::failover::FailoverCheck;
 use crate::checks::other_schemas::list_own_prepared;
 use crate::checks::start::StartCheck;
 use crate::checks::sweep::PromiseSweep;
-use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
 use crate::names::Incarnation;

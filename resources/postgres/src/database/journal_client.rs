@@ -13,13 +13,13 @@ use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_participant::database::{CallBatcher, LocalHealth, log_fencing};
 use unanimo_participant::shared_journal::{Lookup, SharedState, UNREGISTERED};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
 
 use crate::branch::branches::Branches;
 use crate::checks::start::StartCheck;
-use crate::connections::connection::column;
-use crate::connections::driver::Driver;
-use crate::journal::tables::RecordVersion;
-use crate::journal::{Journal, RecordResult, lookups, tables};
+use crate::journal::tables::{self, RecordVersion};
+use crate::journal::{Journal, RecordResult, lookups};
 use crate::promise_kind::PromiseKind;
 use crate::server::{BATCH, Server};
 

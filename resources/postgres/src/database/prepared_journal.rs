@@ -7,11 +7,11 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_sql::postgres::driver::Driver;
 
 use super::instance::Database;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
-use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::journal::RecordResult;
 use crate::marks;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_participant::database::{DecisionQueue, queue_deadline};
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::target::ConnectionError;
 
 use super::prepared_watch::PreparedWatch;
 use crate::branch::begin::SessionStart;
@@ -15,10 +17,8 @@ use crate::branch::session::Session;
 use crate::branch::settings::SessionSettings;
 use crate::checks::check::check_durability;
 use crate::checks::failover::FailoverCheck;
-use crate::connections::driver::Driver;
 use crate::connections::failure::Failure;
 use crate::connections::pool::{Lease, NoConnection, Pool};
-use crate::connections::target::ConnectionError;
 use crate::options::PostgresOptions;
 use crate::server::{Server, TIMEOUT};
 

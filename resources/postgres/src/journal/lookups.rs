@@ -2,10 +2,11 @@
 //! names its query.
 
 use unanimo_participant::TransactionId;
+use unanimo_sql::postgres::quoting::literal;
 
 use super::tables::{LIVENESS_TIMEOUT, began_here, own_row, select_prepared};
 use crate::marks;
-use crate::names::{Names, literal};
+use crate::names::Names;
 use crate::promise_kind::PromiseKind;
 
 /// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL

@@ -17,9 +17,9 @@ use unanimo_core::table::Witness;
 use unanimo_core::{BUSY, BatchBackoff, Generation, Position};
 use unanimo_participant::shared_journal::CLOSED;
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_sql::postgres::error_codes::has_code;
 
 use super::tables;
-use crate::connections::failure::has_code;
 use crate::server::Server;
 
 /// Maximum records in a batch.

@@ -7,10 +7,11 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position};
 use unanimo_participant::TransactionId;
+use unanimo_sql::postgres::quoting::literal;
 
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
-use crate::names::{Incarnation, Names, literal};
+use crate::names::{Incarnation, Names};
 use crate::promise_age::age_seconds;
 use crate::promise_kind::PromiseKind;
 use crate::row_key;

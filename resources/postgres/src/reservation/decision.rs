@@ -6,18 +6,18 @@ use tokio_postgres::error::SqlState;
 use unanimo_core::participant::must_apply;
 use unanimo_participant::database::reservations::steps::{self, End};
 use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::{Cause, Driver};
+use unanimo_sql::postgres::quoting::literal;
 
 use super::{Reservation, Reservations};
 use crate::branch::session::{ENDED, Session, explain_commit_error, explain_error};
 use crate::branch::standby_barrier;
-use crate::connections::driver::{BoxError, Cause, Driver};
 use crate::connections::echo::Echo;
 use crate::connections::failure::Failure;
-use crate::hold_table;
 use crate::marks::{ENABLE_WARNINGS, FORCE_SYNCHRONOUS_COMMIT};
-use crate::names::literal;
-use crate::reservation_table as table;
 use crate::server::{Server, TIMEOUT};
+use crate::{hold_table, reservation_table as table};
 
 const DONE: Echo = Echo("done");
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 use unanimo_core::{HoldId, Vote};
 use unanimo_participant::database::{HoldExpiry, reservations};
 use unanimo_participant::{Bytes, ResourceError};
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::sql::TokioPostgres;
 
 use super::{Reservation, Reservations};
-use crate::connections::driver::Driver;
-use crate::connections::sql::TokioPostgres;
 use crate::database::Database;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.

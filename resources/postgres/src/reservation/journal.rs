@@ -9,10 +9,10 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{BUSY, Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
+use unanimo_sql::postgres::driver::Driver;
 
 use super::decision::commit;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
-use crate::connections::driver::Driver;
 use crate::database::Database;
 use crate::promise_age::ORPHAN_AGE;
 use crate::promise_kind::PromiseKind;

@@ -19,20 +19,21 @@ use unanimo_participant::{
     BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
     TransactionId, parse_operation, refusal_reason,
 };
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
+use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 
 use crate::branch::branches::Branch;
 use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
-use crate::connections::connection::column;
-use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
-use crate::connections::sql::{Sql, TokioPostgres};
 use crate::database::Database;
-use crate::hold_table;
 use crate::promise_kind::PromiseKind;
-use crate::reservation_table as table;
 use crate::server::BATCH;
-pub use holds::Holds;
+use crate::{hold_table, reservation_table as table};
 use journal::ReservationJournal;
+
+pub use holds::Holds;
 
 /// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The
 /// redo of a prepared transaction begins with a different byte.

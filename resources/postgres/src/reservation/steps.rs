@@ -5,12 +5,13 @@ use unanimo_participant::database::reservations::steps::{
     Claim, End, HoldChange, Release, StoredFault, StoredHold,
 };
 use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Steps};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::driver::Driver;
 
 use super::decision::{commit, commit_after_service, run, run_with_echo};
 use super::{Reservation, Reservations};
 use crate::branch::commit_guard;
 use crate::branch::session::{ENDED, Session};
-use crate::connections::driver::{BoxError, Driver};
 use crate::connections::failure::Failure;
 use crate::server::Server;
 use crate::{hold_table, marks};

@@ -5,11 +5,12 @@ use unanimo_core::{HoldId, Vote};
 use unanimo_participant::database::HoldExpiry;
 use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Request, ReservationStore, steps};
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+use unanimo_sql::BoxError;
+use unanimo_sql::postgres::connection::column;
+use unanimo_sql::postgres::driver::Driver;
 
 use super::{Reservation, Reservations};
 use crate::branch::session::ENDED;
-use crate::connections::connection::column;
-use crate::connections::driver::{BoxError, Driver};
 use crate::hold_table;
 use crate::promise_kind::PromiseKind;
 use crate::server::TIMEOUT;
