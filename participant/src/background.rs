@@ -1,19 +1,21 @@
-//! Background tasks: they confirm durable records, time out callers, store finished branches and forget
-//! closed ones.
+//! Background tasks: they confirm durable records, time out callers, store finished branches, forget closed
+//! ones, and refresh the gauges.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use unanimo_core::{ParticipantId, error_chain};
 use unanimo_transport::exchange::yield_to_ready_tasks;
+use unanimo_transport::{Clock, Credentials};
 
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
-use crate::branch::{Branches, Dependencies, FinishedBranches};
+use crate::branch::{Branches, BranchesInDoubt, Dependencies, FinishedBranches};
 use crate::journal::Journal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
+use crate::metrics::{GaugeValues, Gauges};
 use crate::resource_manager::{EndedTransactions, ResourceCalls};
 use crate::statistics::Counters;
 use crate::storage::Store;
@@ -176,6 +178,41 @@ async fn check_unread(
         tokio::select! {
             () = lifecycle.stopping() => return,
             () = sleep(delay) => {}
+        }
+    }
+}
+
+/// Refresh interval of the gauges. Collectors scrape every few seconds at most.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Updates the gauges until the participant stops.
+pub(crate) async fn observe(
+    gauges: Gauges,
+    credentials: Option<Credentials>,
+    branches: Weak<Branches>,
+    in_doubt: Arc<BranchesInDoubt>,
+    lifecycle: Arc<Lifecycle>,
+    clock: Arc<dyn Clock>,
+) {
+    loop {
+        let registered = lifecycle.is_registered();
+        let counts = |branches: Arc<Branches>| (branches.in_flight(), branches.stuck_count());
+        let (in_flight, stuck) = branches.upgrade().map_or((0, 0), counts);
+        let (in_doubt, oldest) = in_doubt.count_and_oldest();
+        let levels = GaugeValues {
+            in_doubt,
+            oldest: oldest.map(|since| clock.now().since(since)),
+            stuck,
+            in_flight,
+            registered,
+        };
+        gauges.set(levels);
+        gauges.set_certificate(credentials.as_ref());
+        // All are cancel-safe.
+        tokio::select! {
+            _ = lifecycle.stopped() => return gauges.set(GaugeValues { registered: false, ..levels }),
+            () = lifecycle.registered(), if !registered => {}
+            () = tokio::time::sleep(REFRESH_INTERVAL) => {}
         }
     }
 }

@@ -130,7 +130,6 @@ mod heartbeats;
 mod journal;
 mod lifecycle;
 mod metrics;
-mod observer;
 mod operation;
 mod options;
 mod participant;

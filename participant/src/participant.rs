@@ -2,7 +2,6 @@
 
 mod assemble;
 mod join;
-mod operator;
 mod recover;
 mod start;
 mod stop;
@@ -14,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use unanimo_client::Client;
 use unanimo_core::participant::RecoveredBranch;
-use unanimo_core::{Generation, Position};
+use unanimo_core::{Generation, Position, TransactionId};
 use unanimo_journal::RunningWriter;
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_trace::FailureLog;
@@ -26,7 +25,9 @@ use crate::branch::{
 };
 use crate::heartbeats::Heartbeats;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::{BindingGuard, CallSupervisor, EndedTransactions, StuckBranches};
+use crate::resource_manager::{
+    BindingGuard, CallSupervisor, EndedTransactions, NotSetAside, SettleError, StuckBranch, StuckBranches,
+};
 use crate::statistics::Counters;
 use crate::storage::Store;
 use crate::write_probe::WriteProbe;
@@ -171,5 +172,34 @@ impl Participant {
     /// Identity of the cluster that this participant belongs to.
     pub(crate) fn identity(&self) -> &IdentityHeader {
         &self.inner.identity
+    }
+
+    /// Branches that the resource manager cannot finish. Any entry is an alarm; `docs/operations/runbook.md`,
+    /// "Branches changed by hand", has the remedy.
+    pub fn stuck_branches(&self) -> Vec<StuckBranch> {
+        self.inner.stuck.list()
+    }
+
+    /// Retries a branch that was [set aside](StuckBranch::set_aside), after its data has been repaired.
+    ///
+    /// # Errors
+    ///
+    /// [`NotSetAside`]; nothing was done.
+    pub fn retry_branch(&self, transaction: TransactionId) -> Result<(), NotSetAside> {
+        self.inner.set_aside.retry(transaction)
+    }
+
+    /// Marks the decision of a branch that was [set aside](StuckBranch::set_aside) as applied, and
+    /// acknowledges it. The resource manager gets [`settle`](crate::ResourceManager::settle) instead of
+    /// `commit` or `abort`. Before calling this, apply the decision in [`StuckBranch::call`] by hand and make
+    /// it durable: the participant and the cluster rely on that. Returns when the record is on disk; dropping
+    /// the future does not undo the settlement.
+    ///
+    /// # Errors
+    ///
+    /// [`SettleError::NotSetAside`] if nothing was done, and [`SettleError::Stopped`] if the participant has
+    /// stopped.
+    pub async fn settle_branch(&self, transaction: TransactionId) -> Result<(), SettleError> {
+        self.inner.set_aside.settle(transaction).await
     }
 }

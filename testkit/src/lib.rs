@@ -82,7 +82,6 @@ mod running_service;
 mod schedule;
 mod service;
 mod storage;
-mod world;
 
 pub use kit::test;
 pub use matrix::{Cell, Matrix, Row};

@@ -10,9 +10,10 @@ use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_table::MemoryTable;
 
 use crate::crash_points::{Gate, Point};
-use crate::running_service::{Answer, CallResult, Message, OvertakenPrepare, RunningService, transaction};
+use crate::running_service::{
+    Answer, CallResult, Message, OvertakenPrepare, RunningService, World, transaction,
+};
 use crate::schedule::Schedule;
-use crate::world::World;
 use crate::{Operations, Service, Storage};
 
 /// Attempts to send a message before the service counts as stuck. Each crash in a run uses up one attempt.

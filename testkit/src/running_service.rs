@@ -13,19 +13,20 @@ use tonic::Status;
 use unanimo_core::{
     ClusterId, Operation, ParticipantId, RequestHash, Timestamp, TransactionId, Vote, error_chain,
 };
+use unanimo_journal::SimulatedDisk;
 use unanimo_participant::{
     Bytes, DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, ResourceManager, StopReason,
 };
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::ParticipantServer;
 use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage, v1};
+use unanimo_table::MemoryTable;
 use unanimo_transport::SystemClock;
 
-use crate::Service;
 use crate::coordinator::{CLUSTER, InMemoryConnector};
-use crate::crash_points::{Gate, WatchedManager};
+use crate::crash_points::{CrashTrigger, Gate, WatchedManager};
 use crate::prepare_calls::PrepareCalls;
-use crate::world::World;
+use crate::{Service, Storage};
 
 const NAME: &str = "service";
 
@@ -364,4 +365,15 @@ async fn call_participant(mut client: Client, message: &Message) -> Result<Answe
 
 fn malformed(error: impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
+}
+
+/// What survives a crash: the service, its storage, and its participant's storage.
+pub(crate) struct World<S> {
+    pub(crate) service: S,
+    pub(crate) storage: Storage,
+    /// The disk of the participant's journal. `branches` is the participant's branch table.
+    pub(crate) disk: SimulatedDisk,
+    pub(crate) branches: MemoryTable,
+    pub(crate) crash_trigger: Arc<CrashTrigger>,
+    pub(crate) incarnations: u32,
 }

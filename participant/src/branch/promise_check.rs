@@ -8,7 +8,7 @@ use tokio_util::task::TaskTracker;
 use unanimo_core::participant::{repeats_yes, without_promise};
 use unanimo_core::{BranchInput, ParticipantId, TransactionId};
 
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::error::Refusal;

@@ -9,7 +9,7 @@ use unanimo_core::participant::{RecoveredBranch, RecoveryConflict, Watermark, ch
 use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, TransactionId};
 
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::StartError;

@@ -28,7 +28,7 @@ use self::dispatch::Dispatcher;
 use self::effects::EffectRunner;
 use self::shards::Shards;
 use self::watermark::SharedWatermark;
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::StopReason;
 use crate::error::Refusal;

@@ -6,7 +6,7 @@ use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, TransactionId};
 use unanimo_proto::v1;
 
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::describe::describe;
 use super::entry::{Acknowledgement, Requester};
 use super::in_doubt::BranchesInDoubt;

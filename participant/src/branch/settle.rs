@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 use unanimo_core::{Generation, ParticipantId, TransactionId};
 
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::registry::Branches;
 use crate::StopReason;
 use crate::error::Refusal;

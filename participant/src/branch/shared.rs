@@ -14,7 +14,7 @@ use unanimo_trace::Span;
 
 use self::local_branches::LocalBranches;
 use self::lookups::{AnswerSource, Lookups};
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester};
 use super::registry::Branches;
 use crate::error::Refusal;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use unanimo_core::participant::shared_commit_witness;
 
-use super::dependencies::Dependencies;
+use super::Dependencies;
 use super::registry::Branches;
 use crate::journal::Journal;
 use crate::lifecycle::Lifecycle;

@@ -7,23 +7,34 @@ mod expired_holds;
 mod fencing;
 mod handlers;
 mod hold_expiry;
-mod lockout;
 mod promise_checks;
 pub mod reservations;
-mod sql_faults;
 mod sweep;
+
+use unanimo_trace::FailureLog;
+
+use crate::TransactionId;
 
 pub use call_batcher::CallBatcher;
 pub use decision_queue::DecisionQueue;
 pub use earlier_runs::EarlierRuns;
 pub use expired_holds::HoldSearch;
-pub use fencing::{LocalHealth, log_fencing};
+pub use fencing::{LocalHealth, admit_heartbeat, log_fencing};
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
-pub use lockout::admit_heartbeat;
 pub use promise_checks::{count_lost, count_reappeared};
-pub use sql_faults::log_sql_fault;
 pub use sweep::{abort_interrupted, sweep};
 pub use unanimo_transport::exchange::yield_to_ready_tasks;
 
 pub use crate::resource_manager::queue_deadline;
+
+static SQL_FAULTS: FailureLog = FailureLog::new();
+
+/// Logs an error such as a missing column, a revoked privilege or a full disk, with a rate limit for the
+/// process. In an operation such an error causes a No, whose reason reaches only the initiator, but an
+/// operator has to fix it.
+pub fn log_sql_fault(transaction: TransactionId, error: &str, code: &str) {
+    if let Some(omitted) = SQL_FAULTS.admit() {
+        tracing::warn!(%transaction, error, code, omitted, "statement failed; check the service's SQL and privileges, and the server");
+    }
+}

@@ -21,7 +21,7 @@ use unanimo_trace::FailureLog;
 use unanimo_transport::{Clock, Connector, Credentials, PlainText, TlsConnector};
 
 use super::{Backend, DatabaseBackend, FolderBackend, Inner, Participant};
-use crate::background::{spawn_folder_tasks, spawn_tasks};
+use crate::background::{observe, spawn_folder_tasks, spawn_tasks};
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
 use crate::branch::{
@@ -31,7 +31,6 @@ use crate::branch::{
 use crate::heartbeats::Heartbeats;
 use crate::journal::{DatabaseJournal, FolderJournal, Journal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_supervised};
-use crate::observer::observe;
 use crate::peers::Peers;
 use crate::resource_manager::{
     AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, EndedTransactions, HoldRestorer,

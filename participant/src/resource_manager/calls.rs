@@ -1,14 +1,13 @@
 //! Calls to the resource manager for a branch. A decision is retried until the resource manager applies it or
 //! an operator settles the branch.
 
-mod lock_holders;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use tokio::time::timeout;
 use unanimo_core::{BUSY, Operation, Resolution, TransactionId};
 
 use super::any_resource_manager::AnyResourceManager;
@@ -17,7 +16,12 @@ use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::{LostPromise, OtherHolder};
-use crate::{Durable, Preparation, ResourceError, Settlement};
+use crate::{Durable, LockHolder, Preparation, ResourceError, Settlement};
+
+/// The timeout is short, because an operator waits for the answer.
+const LOCK_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of reported holders.
+const MAX_LOCK_HOLDERS: usize = 16;
 
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel
 /// running calls by dropping them.
@@ -443,5 +447,21 @@ impl ResourceCalls {
                 Some(false)
             }
         }
+    }
+
+    /// Asks the resource manager for the holders of the locks that a transaction's running call waits for.
+    /// Empty after an error or the timeout.
+    pub(crate) async fn lock_holders(&self, transaction: TransactionId) -> Vec<LockHolder> {
+        let call = async { self.manager.lock_holders(transaction).await };
+        let asked = timeout(
+            LOCK_HOLDERS_TIMEOUT,
+            self.supervisor.attempt(transaction, "lock_holders", call),
+        );
+        let mut holders = match asked.await {
+            Ok(Ok(holders)) => holders,
+            Ok(Err(_)) | Err(_) => Vec::new(),
+        };
+        holders.truncate(MAX_LOCK_HOLDERS);
+        holders
     }
 }

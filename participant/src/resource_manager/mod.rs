@@ -7,7 +7,6 @@ mod binding;
 mod branch_deadline;
 mod calls;
 mod ended_transactions;
-mod missing_holds;
 mod pending_sync;
 mod restore;
 mod stuck;

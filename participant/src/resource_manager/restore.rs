@@ -14,7 +14,6 @@ use unanimo_core::participant::{Backoff, RecoveredBranch};
 
 use super::any_resource_manager::AnyResourceManager;
 use super::api::Settlement;
-use super::missing_holds::{MissingHold, MissingHolds};
 use super::stuck::{NotSetAside, RESTORE_FAILED, Release, StuckBranches, StuckCall};
 use super::supervisor::{BoxError, CallFailure, CallSupervisor, error_text};
 use crate::lifecycle::Lifecycle;
@@ -234,5 +233,47 @@ impl HoldRestorer {
             StuckCall::Abort => Settlement::Abort,
             StuckCall::Restore => unreachable!("only a decided branch can be released"),
         })
+    }
+}
+
+/// Number of consecutive failed rounds after which a start continues without the missing holds. With backoff,
+/// that many rounds take a few seconds.
+const MAX_FAILED_ROUNDS: u32 = 10;
+
+/// Prepared branches of earlier generations whose holds are not restored yet, in journal order.
+#[derive(Default)]
+struct MissingHolds {
+    promises: Vec<MissingHold>,
+    /// Whether this generation has restored a hold.
+    is_one_restored: bool,
+    /// Consecutive rounds in which no `restore` succeeded or returned `Unavailable`.
+    failed_rounds: u32,
+}
+
+struct MissingHold {
+    transaction: TransactionId,
+    redo: Bytes,
+    /// The last error of the resource manager.
+    error: String,
+    /// Whether the error is permanent.
+    is_lost: bool,
+    /// Whether the decision is Abort, in which case the holds are not needed.
+    is_aborted: bool,
+}
+
+impl MissingHolds {
+    /// Whether the fault lies with individual branches, and not with the storage.
+    fn is_fault_per_branch(&self) -> bool {
+        self.are_all_lost_or_aborted() || self.is_one_restored && self.failed_rounds >= MAX_FAILED_ROUNDS
+    }
+
+    fn are_all_lost_or_aborted(&self) -> bool {
+        let is_free = |promise: &MissingHold| promise.is_lost || promise.is_aborted;
+        self.promises.iter().all(is_free)
+    }
+
+    /// Whether another round may restore more holds.
+    fn may_be_restored(&self) -> bool {
+        !self.are_all_lost_or_aborted() && self.failed_rounds < MAX_FAILED_ROUNDS
     }
 }

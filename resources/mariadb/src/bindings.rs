@@ -9,11 +9,10 @@ use unanimo_participant::{Binding, BindingTable, ResourceError, TransactionId};
 use unanimo_sql::mariadb::server_error::ServerError;
 use unanimo_sql::schema::BINDINGS;
 
+use crate::branch::sweep::PromiseSource;
 use crate::checks::prepare_tables;
-use crate::connections::deadline::{try_with_timeout, unavailable, with_timeout};
-use crate::connections::failure::NO_TABLE;
+use crate::connections::failure::{NO_TABLE, try_with_timeout, unavailable, with_timeout};
 use crate::connections::session::BEGIN;
-use crate::sweep::PromiseSource;
 
 pub(crate) struct Bindings<S>(pub(crate) Arc<S>);
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use unanimo_core::{Hold, HoldId};
 use unanimo_participant::{Settlement, TransactionId};
 
+use crate::branch::table::{EMPTY, bytes_literal};
 use crate::names::Names;
-use crate::table::{EMPTY, bytes_literal};
 
 pub(crate) const TABLE: &str = "unanimo_holds";
 

@@ -62,10 +62,7 @@ mod metrics;
 mod names;
 mod options;
 mod reservation;
-mod sweep;
-mod table;
 mod xa;
-mod xa_branch;
 
 pub use manager::MariaDb;
 pub use mysql_async;

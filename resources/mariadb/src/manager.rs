@@ -8,13 +8,13 @@ use unanimo_sql::mariadb::target::Target;
 use unanimo_sql::pool_size;
 
 use crate::branch::database::{Database, Promises};
+use crate::branch::sweep::spawn_sweeps;
+use crate::branch::xa::XaBranches;
 use crate::checks::{check, check_xa, with_check_timeout};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{Reservation, Reservations};
-use crate::sweep::spawn_sweeps;
 use crate::xa::Xa;
-use crate::xa_branch::XaBranches;
 
 /// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the
 /// participant's resource manager.

@@ -16,8 +16,8 @@ use unanimo_sql::BoxError;
 use unanimo_sql::mariadb::sql::Sql;
 
 use crate::bindings::Bindings;
+use crate::branch::xa::XaBranches;
 use crate::names::Redo;
-use crate::xa_branch::XaBranches;
 
 /// The service's function that executes an operation, with the operation's type erased.
 type Run = Arc<dyn Fn(Sql, Bytes) -> BoxFuture<'static, Result<Vote, BoxError>> + Send + Sync>;

@@ -50,12 +50,10 @@ mod marks;
 mod metrics;
 mod names;
 mod options;
-mod promise_age;
-mod promise_kind;
+mod promise;
 mod reservation;
 mod reservation_table;
 mod row_key;
-mod scope;
 mod server;
 
 pub use branch::operation::Queries;

@@ -28,7 +28,7 @@ use crate::database::{Database, PreparedJournal};
 use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::reservation::{Reservation, Reservations};
 use crate::server::Server;
 

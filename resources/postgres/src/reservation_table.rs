@@ -11,11 +11,11 @@ use unanimo_participant::{ResourceError, Settlement, TransactionId};
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::quoting::literal;
 
+use crate::branch::settings::Scope;
 use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
 use crate::names::Names;
-use crate::promise_age::age_seconds;
+use crate::promise::age_seconds;
 use crate::row_key::use_index;
-use crate::scope::Scope;
 use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";

@@ -5,7 +5,7 @@
 //! the same key. So the key includes a *bucket* that advances with the position, and statements read only the
 //! highest bucket. It is still a single row, whose lock orders all writes.
 
-use crate::scope::Scope;
+use crate::branch::settings::Scope;
 
 /// Positions per bucket. Within a bucket most updates do not change the index (heap-only tuples).
 const BUCKET_POSITIONS: u32 = 256;

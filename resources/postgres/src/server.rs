@@ -18,13 +18,12 @@ use unanimo_sql::postgres::quoting::literal;
 use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 use unanimo_sql::postgres::target::ConnectionError;
 
-use crate::branch::settings::lift_transaction_timeout;
+use crate::branch::settings::{Scope, lift_transaction_timeout};
 use crate::connections::pool::{Lease, NoConnection, Pool};
 use crate::marks;
 use crate::names::{Incarnation, Names};
-use crate::promise_age::age_seconds;
+use crate::promise::age_seconds;
 use crate::row_key::use_index;
-use crate::scope::Scope;
 
 /// Timeout of a statement. It is long, because a commit waits for the disk and the synchronous standbys.
 /// After a timeout the server may still complete the statement, so the next attempt has to look for its

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use unanimo_core::{Branch, BranchPhase, Finish, ParticipantId, Timestamp, TransactionId};
 
 use super::in_flight::InFlightLimit;
-use crate::branch::dependencies::Dependencies;
+use crate::branch::Dependencies;
 use crate::branch::entry::Entry;
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::statistics::Counters;

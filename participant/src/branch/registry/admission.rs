@@ -6,7 +6,7 @@ use unanimo_core::{BranchInput, BranchPhase};
 
 use super::in_flight::InFlightLimit;
 use crate::ParticipantOptions;
-use crate::branch::dependencies::Dependencies;
+use crate::branch::Dependencies;
 use crate::branch::entry::{Entry, Requester};
 use crate::error::Refusal;
 use crate::journal::Journal;

@@ -13,7 +13,7 @@ use unanimo_core::{BranchInput, TransactionId};
 use unanimo_trace::Span;
 
 use super::shards::Shards;
-use crate::branch::dependencies::Dependencies;
+use crate::branch::Dependencies;
 use crate::branch::entry::{CallTask, ResourceCall};
 use crate::lifecycle::{Lifecycle, spawn_tracked};
 

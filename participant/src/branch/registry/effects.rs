@@ -12,7 +12,7 @@ use unanimo_core::{
 use unanimo_proto::PrepareVote;
 
 use super::Branches;
-use crate::branch::dependencies::Dependencies;
+use crate::branch::Dependencies;
 use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::error::Refusal;

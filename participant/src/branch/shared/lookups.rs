@@ -14,7 +14,7 @@ use unanimo_core::{Branch, BranchInput, SharedPromise, TransactionId};
 use unanimo_proto::PrepareVote;
 
 use super::local_branches::LocalBranches;
-use crate::branch::dependencies::Dependencies;
+use crate::branch::Dependencies;
 use crate::error::Refusal;
 use crate::journal::{DatabaseJournal, MAX_POLL_BACKOFF, POLL_INTERVAL, SharedJournalClient};
 use crate::peers::{PeerAnswer, UnappliedDecision};

@@ -14,18 +14,17 @@ use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
 use unanimo_sql::mariadb::target::{ConnectionError, Target};
 
 use super::branches::{Branches, Call};
-use super::kill::end_connections;
-use crate::connections::deadline::{
-    TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
+use super::table;
+use crate::connections::failure::{
+    Failure, TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
-use crate::connections::failure::Failure;
+use crate::connections::kill::end_connections;
 use crate::connections::pool::{ParticipantDialer, Pool};
 use crate::connections::session::{BEGIN, ROLLBACK, Session};
 use crate::flavor::{Flavor, YEAR};
 use crate::journal::{Journal, tables};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
-use crate::table;
 
 /// Upper limit for configured timeouts: the server accepts a year at most, and `Duration::MAX` overflows an
 /// instant.

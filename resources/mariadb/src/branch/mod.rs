@@ -1,6 +1,7 @@
 //! The branches of a participant in its database: the code that reservations and XA share.
 
 pub(crate) mod branches;
-pub(crate) mod closing;
 pub(crate) mod database;
-mod kill;
+pub(crate) mod sweep;
+pub(crate) mod table;
+pub(crate) mod xa;

@@ -1,9 +1,11 @@
 //! Classifies the errors of the server: whether a retry may succeed, and whether the server may have executed
-//! the statement.
+//! the statement. A statement that the server does not answer within [`TIMEOUT`] fails, too.
 
 use std::error::Error;
+use std::time::Duration;
 
 use mysql_async::{DriverError, IoError, ServerError};
+use tokio::time::timeout;
 use unanimo_core::{BUSY, causes};
 use unanimo_participant::database::log_sql_fault;
 use unanimo_participant::shared_journal::UNREGISTERED;
@@ -196,6 +198,32 @@ pub(crate) fn code(error: &mysql_async::Error) -> Option<u16> {
         mysql_async::Error::Server(error) => Some(error.code),
         _ => None,
     }
+}
+
+/// Statement timeout, long enough for a wait for the disk. After a timeout the server may still complete the
+/// statement.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The result of a statement, or an error after [`TIMEOUT`].
+pub(crate) async fn with_timeout<T>(statement: impl Future<Output = T>) -> Result<T, ResourceError> {
+    timeout(TIMEOUT, statement)
+        .await
+        .map_err(|_| statement_timed_out())
+}
+
+/// Like [`with_timeout`], but also returns the statement's failure as an error.
+pub(crate) async fn try_with_timeout<T>(
+    statement: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, ResourceError> {
+    Ok(with_timeout(statement).await??)
+}
+
+pub(crate) fn statement_timed_out() -> ResourceError {
+    unavailable(format!("the server did not answer within {TIMEOUT:?}"))
+}
+
+pub(crate) fn unavailable(error: impl Into<BoxError>) -> ResourceError {
+    ResourceError::unavailable(error)
 }
 
 #[cfg(test)]

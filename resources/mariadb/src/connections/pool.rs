@@ -10,7 +10,7 @@ use unanimo_sql::mariadb::baseline::Baseline;
 use unanimo_sql::mariadb::checked::CheckedConnection;
 use unanimo_sql::mariadb::target::{ConnectionError, Target};
 
-use super::deadline::with_timeout;
+use super::failure::with_timeout;
 use crate::flavor::Flavor;
 use crate::names::Names;
 

@@ -6,10 +6,10 @@ use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::TransactionId;
 
 use super::LivenessLock;
+use crate::branch::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
-use crate::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
 
 /// Whether a connection in the process list was active in the last five seconds; MySQL counts whole seconds.
 /// Without a heartbeat for so long a process counts as dead. A live process sends one every second.

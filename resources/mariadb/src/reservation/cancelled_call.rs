@@ -11,7 +11,7 @@ use unanimo_core::error_chain;
 use unanimo_participant::ResourceError;
 
 use crate::branch::database::Database;
-use crate::connections::deadline::with_timeout;
+use crate::connections::failure::with_timeout;
 use crate::connections::session::Session;
 
 /// Runs statements of this session. Kills its connection if they time out, or if this future is dropped.

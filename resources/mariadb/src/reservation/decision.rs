@@ -11,8 +11,7 @@ use super::cancelled_call::kill_if_cancelled;
 use super::confirm_queue::BatchOutcome;
 use super::decision_statements::{LockedRow, RowState, key};
 use super::{Reservation, Reservations};
-use crate::connections::deadline::{TIMEOUT, with_timeout};
-use crate::connections::failure::Failure;
+use crate::connections::failure::{Failure, TIMEOUT, with_timeout};
 use crate::connections::session::{ROLLBACK, Session, with_literals};
 use crate::flavor::Flavor;
 

@@ -11,7 +11,7 @@ use unanimo_participant::{Bytes, ResourceError};
 use super::{Reservation, Reservations};
 use crate::branch::database::Database;
 use crate::checks::{prepare_tables, warn_of_connection_limits, with_check_timeout};
-use crate::connections::deadline::{unavailable, with_timeout};
+use crate::connections::failure::{unavailable, with_timeout};
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///

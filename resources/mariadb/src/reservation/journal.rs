@@ -20,10 +20,9 @@ use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 use super::report_if_ended;
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
-use crate::connections::deadline::{
-    TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
+use crate::connections::failure::{
+    Failure, TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
-use crate::connections::failure::Failure;
 use crate::connections::session::{BEGIN, Session, with_literals};
 use crate::journal::{LivenessLock, tables};
 

@@ -12,12 +12,11 @@ use unanimo_sql::postgres::error_codes::has_state;
 use super::commit_guard;
 use super::reset::{READ_POOLER_SETTINGS, Reset};
 use super::session::{Session, explain_error};
-use super::settings::SessionSettings;
+use super::settings::{Scope, SessionSettings};
 use crate::connections::failure::Failure;
 use crate::connections::pool::Lease;
 use crate::journal::tables;
 use crate::marks::SETTING;
-use crate::scope::Scope;
 use crate::server::READ_ONLY;
 
 /// A connection that is about to begin an SQL transaction.

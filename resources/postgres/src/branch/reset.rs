@@ -12,9 +12,8 @@ use unanimo_sql::loan::postgres::FIRE_TRIGGERS;
 use unanimo_sql::postgres::quoting::{identifier, literal};
 
 use super::commit_guard;
-use super::settings::SessionSettings;
+use super::settings::{Scope, SessionSettings};
 use crate::marks::SETTING;
-use crate::scope::Scope;
 
 /// Selects the SQL that restores what a pooler has set in this session: its `connect_query`, and the client's
 /// encoding and time zone. `pg_settings` lists neither the role nor settings that only an application

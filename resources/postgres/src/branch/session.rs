@@ -13,9 +13,9 @@ use unanimo_sql::postgres::quoting::literal;
 
 use super::reset::Reset;
 use super::{commit_guard, standby_barrier};
-use crate::connections::echo::Echo;
 use crate::connections::failure::{Failure, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
+use crate::connections::statements::Echo;
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names};
 use crate::server::{Server, TIMEOUT};

@@ -5,8 +5,6 @@ use std::time::Duration;
 use unanimo_sql::postgres::quoting::literal;
 use unanimo_sql::postgres::target::CLIENT_CHECK;
 
-use crate::scope::Scope;
-
 /// The settings of a session that runs a service's SQL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionSettings {
@@ -63,4 +61,23 @@ pub(crate) fn lift_transaction_timeout(scope: Scope) -> String {
 /// A timeout in milliseconds. At least 1, because zero would disable it.
 fn milliseconds(timeout: Duration) -> u128 {
     timeout.as_millis().clamp(1, i32::MAX as u128)
+}
+
+/// The lifetime of a setting at the server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Scope {
+    /// For all transactions of a connection.
+    Session,
+    /// For one transaction, as behind a pooler, which may run the next one in another session.
+    Transaction,
+}
+
+impl Scope {
+    /// The SQL command that changes a setting for this lifetime.
+    pub(crate) fn command(self) -> &'static str {
+        match self {
+            Self::Session => "set",
+            Self::Transaction => "set local",
+        }
+    }
 }

@@ -13,7 +13,7 @@ use unanimo_sql::schema::BINDINGS;
 use super::failover::FailoverCheck;
 use super::start::StartCheck;
 use crate::marks::FORCE_SYNCHRONOUS_COMMIT;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::reservation_table::has_reserved;
 use crate::server::Server;
 

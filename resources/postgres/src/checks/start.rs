@@ -17,7 +17,7 @@ use super::check::CheckedServer;
 use super::other_schemas::list_own_prepared;
 use crate::connections::pool::Pool;
 use crate::limits::ProcessDemand;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::reservation_table as table;
 use crate::server::Server;
 

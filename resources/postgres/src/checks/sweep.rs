@@ -14,8 +14,7 @@ use super::start::StartCheck;
 use crate::branch::branches::Branches;
 use crate::journal::tables;
 use crate::metrics::Metrics;
-use crate::promise_age::ORPHAN_AGE;
-use crate::promise_kind::PromiseKind;
+use crate::promise::{ORPHAN_AGE, PromiseKind};
 use crate::reservation_table as table;
 use crate::server::{OpenPromise, Server};
 

@@ -1,4 +1,6 @@
-//! Statements that run for each branch, prepared once for each session.
+//! The library's own statements on a service's connection. A [`Statement`] runs for each branch, so it is
+//! prepared once for each session. An [`Echo`] proves that a reply belongs to the statement that was just
+//! sent.
 
 use std::sync::LazyLock;
 
@@ -43,5 +45,28 @@ impl Statement {
         self.prepare::<D>(lease).await?;
         let parameters: Vec<String> = parameters.iter().map(|parameter| literal(parameter)).collect();
         Ok(format!("execute {} ({})", self.name, parameters.join(", ")))
+    }
+}
+
+/// A sentinel text that this library selects along with its own statements, to verify that a reply belongs to
+/// them.
+///
+/// sqlx does not count the reply to a `COPY` whose `finish` is dropped, and hands it to the next statement. A
+/// commit would then seem to succeed before the server has answered it.
+#[derive(Clone, Copy)]
+pub(crate) struct Echo(pub(crate) &'static str);
+
+impl Echo {
+    /// The query that selects the sentinel. No other query may follow it.
+    pub(crate) fn query(self) -> String {
+        format!("select '{}'", self.0)
+    }
+
+    /// Fails unless the last row of a reply is the sentinel.
+    pub(crate) fn check(self, reply: &[String]) -> Result<(), BoxError> {
+        match reply == [self.0] {
+            true => Ok(()),
+            false => Err("the driver returned the reply to an earlier statement: the service has left a COPY unfinished".into()),
+        }
     }
 }

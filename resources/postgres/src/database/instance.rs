@@ -28,7 +28,7 @@ use crate::connections::failure::Failure;
 use crate::connections::pool::Pool;
 use crate::names::Incarnation;
 use crate::options::PostgresOptions;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::server::{Server, TIMEOUT};
 
 pub(crate) struct Database<D: Driver> {

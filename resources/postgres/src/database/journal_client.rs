@@ -20,7 +20,7 @@ use crate::branch::branches::Branches;
 use crate::checks::start::StartCheck;
 use crate::journal::tables::{self, RecordVersion};
 use crate::journal::{Journal, RecordResult, lookups};
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::server::{BATCH, Server};
 
 /// Retry interval for writing the record of a promise.

@@ -16,8 +16,7 @@ use crate::connections::failure::Failure;
 use crate::journal::RecordResult;
 use crate::marks;
 use crate::names::Incarnation;
-use crate::promise_age::ORPHAN_AGE;
-use crate::promise_kind::PromiseKind;
+use crate::promise::{ORPHAN_AGE, PromiseKind};
 use crate::server::TIMEOUT;
 
 /// The [`SharedJournal`] of a service with prepared transactions.

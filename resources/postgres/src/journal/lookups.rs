@@ -7,7 +7,7 @@ use unanimo_sql::postgres::quoting::literal;
 use super::tables::{LIVENESS_TIMEOUT, began_here, own_row, select_prepared};
 use crate::marks;
 use crate::names::Names;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 
 /// Returns a row `locked` if the branch is running or prepared. Otherwise holds a shared lock until its SQL
 /// transaction ends; meanwhile a Prepare of that branch retries, and a join is refused as busy.

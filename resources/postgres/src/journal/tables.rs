@@ -12,8 +12,7 @@ use unanimo_sql::postgres::quoting::literal;
 use crate::connections::statements::Statement;
 use crate::marks::{self, FORCE_SYNCHRONOUS_COMMIT, SETTING, array};
 use crate::names::{Incarnation, Names};
-use crate::promise_age::age_seconds;
-use crate::promise_kind::PromiseKind;
+use crate::promise::{PromiseKind, age_seconds};
 use crate::row_key;
 
 /// Identifies one run of the server, by its start time. On a physical backup or a promoted standby this value

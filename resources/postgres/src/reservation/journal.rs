@@ -14,8 +14,7 @@ use unanimo_sql::postgres::driver::Driver;
 use super::decision::commit;
 use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
 use crate::database::Database;
-use crate::promise_age::ORPHAN_AGE;
-use crate::promise_kind::PromiseKind;
+use crate::promise::{ORPHAN_AGE, PromiseKind};
 use crate::reservation_table as table;
 
 pub(super) struct ReservationJournal<D: Driver>(pub(super) Arc<Database<D>>);

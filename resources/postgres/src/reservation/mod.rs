@@ -28,7 +28,7 @@ use crate::branch::branches::Branch;
 use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
 use crate::connections::failure::Failure;
 use crate::database::Database;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::server::BATCH;
 use crate::{hold_table, reservation_table as table};
 use journal::ReservationJournal;

@@ -12,7 +12,7 @@ use unanimo_sql::postgres::driver::Driver;
 use super::{Reservation, Reservations};
 use crate::branch::session::ENDED;
 use crate::hold_table;
-use crate::promise_kind::PromiseKind;
+use crate::promise::PromiseKind;
 use crate::server::TIMEOUT;
 
 #[doc(hidden)]

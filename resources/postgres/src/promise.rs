@@ -1,5 +1,11 @@
-//! The two kinds of promises, and the SQL that differs between them. Each kind keeps the marks of its commits
-//! in a table of its own.
+//! How the server keeps a promise, and how old the promise is.
+//!
+//! A service chooses one of two kinds: a prepared transaction, or a committed row in the table of
+//! reservations. Each kind keeps the marks of its commits in a table of its own, and this module has the SQL
+//! that differs between them. Ages are taken from the server's clock, which all processes of a participant
+//! share.
+
+use std::time::Duration;
 
 use unanimo_participant::TransactionId;
 use unanimo_sql::postgres::quoting::literal;
@@ -92,4 +98,13 @@ impl PromiseKind {
             Self::Reserved => statements,
         }
     }
+}
+
+/// Age at which a promise counts as orphaned, because a healthy cluster decides earlier.
+pub(crate) const ORPHAN_AGE: Duration = Duration::from_secs(2);
+
+/// The SQL for the age of a timestamp column. A time in the future counts like one in the past: otherwise
+/// orphaned promises would seem new for as long as the server's clock has stepped back.
+pub(crate) fn age_seconds(column: &str) -> String {
+    format!("abs(extract(epoch from now() - {column}))")
 }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use unanimo_participant::database::{abort_interrupted, count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
 
-use crate::branch::database::Database;
+use super::database::Database;
+use super::table;
+use super::xa::XaBranches;
 use crate::metrics::Metrics;
-use crate::table;
-use crate::xa_branch::XaBranches;
 
 /// The promises of a run: reservations or XA branches.
 pub(crate) trait PromiseSource: Send + Sync + 'static {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::connections::session::Session;
+use super::session::Session;
 
 /// How long to wait for the second step. The step takes far less time, unless the server's thread does not
 /// get a CPU. Correctness does not depend on this wait, which only avoids retries.

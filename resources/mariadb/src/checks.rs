@@ -1,4 +1,4 @@
-//! Checks the server's version and settings.
+//! Checks a server's version and settings before a participant relies on it.
 
 use std::io;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
 use unanimo_sql::mariadb::server_error::ServerError;
 use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, Schema, account, prepare};
 
+use crate::branch::table::IS_READ_ONLY;
 use crate::connections::failure::{XA_DENIED, code};
 use crate::flavor::Flavor;
-use crate::table::IS_READ_ONLY;
 
 /// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
 const MARIADB: (u32, u32) = (10, 6);

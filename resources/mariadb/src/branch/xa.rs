@@ -21,15 +21,14 @@ use unanimo_sql::BoxError;
 use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
 use unanimo_sql::mariadb::sql::Sql;
 
-use crate::branch::branches::Branch;
-use crate::branch::closing::{CLOSE_TIMEOUT, ClosingConnections, DETACH_DELAY, list_open};
-use crate::branch::database::Database;
-use crate::connections::deadline::{unavailable, with_timeout};
-use crate::connections::failure::Failure;
+use super::branches::Branch;
+use super::database::Database;
+use super::table;
+use crate::connections::closing::{CLOSE_TIMEOUT, ClosingConnections, DETACH_DELAY, list_open};
+use crate::connections::failure::{Failure, unavailable, with_timeout};
 use crate::connections::session::Session;
 use crate::flavor::Flavor;
 use crate::names::{Incarnation, Redo};
-use crate::table;
 
 pub(crate) struct XaBranches {
     database: Arc<Database>,
