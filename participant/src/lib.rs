@@ -159,8 +159,3 @@ pub use unanimo_core::{ClusterId, ParticipantId, TransactionId};
 pub use unanimo_journal::DiskExecutor;
 pub use unanimo_proto::{BadContext, Context};
 pub use unanimo_transport::{Credentials, CredentialsError, Peer};
-
-// An alias for backward compatibility. It is a re-export, because a program cannot import variants through a
-// type alias.
-#[doc(hidden)]
-pub use unanimo_journal::DiskExecutor as Writing;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use unanimo_client::{CallError, Client};
+use unanimo_core::participant::Backoff;
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply, RegistrationVerdict};
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
-use unanimo_core::{Address, Generation, Position, TransactionId};
+use unanimo_core::{Generation, Position, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
 use unanimo_transport::Credentials;
@@ -17,7 +18,6 @@ use crate::lifecycle::Lifecycle;
 use crate::resource_manager::EndedTransactions;
 use crate::storage::Store;
 use crate::{ParticipantOptions, StopReason};
-use unanimo_core::participant::Backoff;
 
 /// Initial backoff after a failed attempt.
 pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
@@ -219,8 +219,6 @@ impl Registrar {
     /// not count.
     async fn watch_for_replacement(&self) {
         let interval = check_interval(&self.options);
-        let address = self.options.address.parse::<Address>();
-        let is_unspecified = address.is_ok_and(|address| address.is_unspecified());
         let mut other_cluster_backoff = Backoff::new(INITIAL_BACKOFF, interval);
         let mut ended_before = self.ended.end();
         loop {
@@ -228,12 +226,6 @@ impl Registrar {
                 () = self.lifecycle.stopping() => return,
                 () = tokio::time::sleep(self.jitter.of(interval)) => {}
                 () = called_by_other_cluster(&self.lifecycle, &mut other_cluster_backoff, &self.jitter) => {}
-            }
-            // The leader of a cluster without an identity may register the caller's host in place of
-            // `0.0.0.0`, and then refuse a repeated registration as outdated, because the two addresses
-            // differ.
-            if is_unspecified && self.identity.known().is_none() {
-                continue;
             }
             // The position is read second, so that it covers every branch in `ended`.
             let ended = self.ended.end();
