@@ -625,6 +625,17 @@ async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_ha
     eventually("registered", || participant.statistics().registered).await;
 }
 
+#[tokio::test]
+async fn an_unspecified_address_is_registered_again_in_a_cluster_without_an_identity() {
+    let world = World::new();
+    let mut options = world.options();
+    options.address = "0.0.0.0:7200".to_owned();
+    options.retry_pause_max = Duration::from_millis(1);
+    let (_participant, _) = world.start_with(options).await;
+    let before = world.coordinator.registrations().len();
+    eventually("a renewal", || world.coordinator.registrations().len() > before).await;
+}
+
 /// Without the cancellation the abort would continue during the next generation, and could affect a branch
 /// that is prepared in that generation.
 #[tokio::test]
