@@ -13,7 +13,7 @@ use unanimo_transport::{Clock, Credentials};
 use crate::DiskExecutor;
 use crate::blocking::run_blocking;
 use crate::branch::{Branches, BranchesInDoubt, Dependencies, FinishedBranches};
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::metrics::{GaugeValues, Gauges};
 use crate::resource_manager::{EndedTransactions, ResourceCalls};
@@ -74,7 +74,11 @@ pub(crate) fn spawn_folder_tasks(
 
 /// Steps branches whose record is durable, in one batch per fsync, so that their answers share a message.
 /// This is a separate task, so that the journal's writer never waits for a branch.
-async fn confirm_recorded(branches: Arc<Branches>, journal: Arc<dyn Journal>, lifecycle: Arc<Lifecycle>) {
+async fn confirm_recorded(
+    branches: Arc<Branches>,
+    journal: Arc<dyn BranchJournal>,
+    lifecycle: Arc<Lifecycle>,
+) {
     let mut stopped = pin!(lifecycle.stopped());
     loop {
         // Both are cancel-safe.

@@ -1,12 +1,13 @@
 //! The journal of a participant: where its promises are durable, and how it knows the outcomes of finished
 //! branches.
 //!
-//! The branches run on one trait, [`Journal`], which has two implementations:
+//! The branches run on one trait, [`BranchJournal`], which has two implementations:
 //!
 //! - [`FolderJournal`] belongs to one process. The resource manager votes, and the branch then appends its
 //!   own Prepared record to files in the data folder. A table indexes the finished branches.
 //! - [`DatabaseJournal`] is shared by identical processes, in the database of their service. The database
-//!   writes the promise together with the work, and marks each commit. A process keeps only hints in memory.
+//!   writes the promise together with the work, and a mark with each commit. A process keeps only hints in
+//!   memory.
 //!
 //! The trait includes the calls of the resource manager for a branch, because with a shared journal these
 //! calls write the records. Recovery and registration differ from the first step on, and have a component for
@@ -29,17 +30,18 @@ use crate::{Bytes, Durable, Settlement, StopReason, StuckCall};
 /// result unknown.
 pub(crate) type Call<'a, T> = BoxFuture<'a, Option<T>>;
 
-/// What a branch holds in the resource manager.
+/// The redo of a branch, and the stage that it belongs to. A shared journal aborts the two stages
+/// differently.
 #[derive(Clone)]
-pub(crate) enum Holds {
+pub(crate) enum BranchRedo {
     /// Work that belongs to this process, with its redo.
     Work(Bytes),
     /// A promise, with its redo. With a shared journal any process may end it.
     Promise(Bytes),
 }
 
-impl Holds {
-    pub(crate) fn into_redo(self) -> Bytes {
+impl BranchRedo {
+    pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Self::Work(redo) | Self::Promise(redo) => redo,
         }
@@ -49,14 +51,14 @@ impl Holds {
 /// A decision that the resource manager has not applied.
 pub(crate) struct PendingDecision {
     pub(crate) call: StuckCall,
-    pub(crate) holds: Holds,
+    pub(crate) redo: BranchRedo,
     /// The record to write once the decision is applied.
     pub(crate) end: Record,
 }
 
 /// The durable side of the branches. Methods that return no future run under the lock of a shard, and never
 /// wait for a forced write.
-pub(crate) trait Journal: Send + Sync + 'static {
+pub(crate) trait BranchJournal: Send + Sync + 'static {
     /// Runs the operation of a one-shot transaction, and votes.
     fn prepare(
         &self,
@@ -87,7 +89,7 @@ pub(crate) trait Journal: Send + Sync + 'static {
     fn commit(&self, transaction: TransactionId, redo: Bytes) -> Call<'_, Durable>;
 
     /// Releases what a branch holds. Also returns None if an operator has applied the decision.
-    fn abort(&self, transaction: TransactionId, holds: Holds) -> Call<'_, ()>;
+    fn abort(&self, transaction: TransactionId, redo: BranchRedo) -> Call<'_, ()>;
 
     /// Makes durable the commits that have returned [`Durable::AfterSync`]. A shared journal returns the
     /// position of the sync, which covers only commits that began in its generation.

@@ -147,7 +147,7 @@ impl Lifecycle {
         self.refuses_operations.store(false, Ordering::Relaxed);
     }
 
-    /// Marks this start as confirmed by the cluster, once the record of the confirmation is durable.
+    /// Notes that the cluster has confirmed this start, once the record of the confirmation is durable.
     pub(crate) fn register(&self) {
         self.registered.send_replace(true);
     }

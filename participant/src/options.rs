@@ -46,16 +46,17 @@ pub struct ParticipantOptions {
     /// Maximum callers that wait for one branch's vote, or for its acknowledgement. Callers retry while their
     /// first call still waits, so a few waiters are normal. Default 32, at least 1.
     pub waiters_per_branch: usize,
-    /// Maximum finished branches in memory that await the branch table. Above this limit new transactions are
-    /// refused until the table catches up. Default 65 536, some tens of megabytes.
+    /// Maximum backlog of the branch table: branches that have finished, and stay in memory until the table
+    /// has stored their outcomes. Above this limit new transactions are refused until the table catches up.
+    /// Default 65 536, some tens of megabytes.
     pub unremembered: usize,
     /// Maximum read-only branches in memory. Each is remembered until some seconds after its deadline. Above
     /// the maximum, those with the oldest deadlines are dropped first, which is safe (R4). Default 4096.
     pub read_only_remembered: usize,
-    /// Maximum time for which the work of an interactive transaction is held before the vote, regardless of
-    /// the time that its context requests. Default 5 minutes: the initiator may be waiting for a person, but
-    /// other transactions wait for the holds. If this limit is shorter than the requested time, the reply
-    /// reports the limit to the initiator.
+    /// Maximum time from the join of an interactive transaction to its vote, regardless of the time that its
+    /// context requests. Default 5 minutes: the initiator may be waiting for a person, but other transactions
+    /// wait for the holds. After this time the participant aborts the work. If this limit is shorter than the
+    /// requested time, the reply reports the limit to the initiator.
     pub joined_for_at_most: Duration,
     /// Time in doubt after which a branch inquires about its decision. Default 300 ms: many times the
     /// duration of a healthy transaction, and less than an election.

@@ -189,7 +189,7 @@ impl Participant {
         self.inner.set_aside.retry(transaction)
     }
 
-    /// Marks the decision of a branch that was [set aside](StuckBranch::set_aside) as applied, and
+    /// Records the decision of a branch that was [set aside](StuckBranch::set_aside) as applied, and
     /// acknowledges it. The resource manager gets [`settle`](crate::ResourceManager::settle) instead of
     /// `commit` or `abort`. Before calling this, apply the decision in [`StuckBranch::call`] by hand and make
     /// it durable: the participant and the cluster rely on that. Returns when the record is on disk; dropping

@@ -81,11 +81,11 @@ pub trait SharedJournal: Send + Sync + 'static {
     /// have died.
     fn open_promises(&self) -> JournalFuture<'_, Vec<TransactionId>>;
 
-    /// Marks a transaction as committed after the database has lost its promise and an operator has applied
+    /// Writes the mark of a transaction after the database has lost its promise and an operator has applied
     /// the Commit by hand. From then on [`find`](Self::find) returns [`Lookup::Committed`] to every process.
     /// [`sync`](Self::sync) makes the mark durable.
     ///
-    /// The default marks nothing, so the other processes refuse a repeated Commit.
+    /// The default writes nothing, so the other processes refuse a repeated Commit.
     fn settle(&self, transaction: TransactionId, request: RequestHash) -> JournalFuture<'_, ()> {
         let _ = (transaction, request);
         Box::pin(ready(Ok(())))

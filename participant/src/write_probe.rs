@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use unanimo_core::Generation;
 
 use crate::heartbeats::Heartbeats;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::BindingGuard;
 
@@ -28,7 +28,7 @@ pub(crate) enum ProbeWrite {
 
 pub(crate) struct WriteProbe {
     write: ProbeWrite,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     lifecycle: Arc<Lifecycle>,
     /// Locked during a write.
     writing: Arc<Mutex<()>>,
@@ -36,7 +36,11 @@ pub(crate) struct WriteProbe {
 }
 
 impl WriteProbe {
-    pub(crate) fn new(write: ProbeWrite, journal: &Arc<dyn Journal>, lifecycle: &Arc<Lifecycle>) -> Self {
+    pub(crate) fn new(
+        write: ProbeWrite,
+        journal: &Arc<dyn BranchJournal>,
+        lifecycle: &Arc<Lifecycle>,
+    ) -> Self {
         Self {
             write,
             journal: Arc::clone(journal),

@@ -75,7 +75,7 @@ impl CrashTrigger {
     }
 
     /// Sets the gate at which the next matching call blocks; None removes it.
-    pub(crate) fn hold(&self, gate: Option<Arc<Gate>>) {
+    pub(crate) fn set_gate(&self, gate: Option<Arc<Gate>>) {
         *self.gate.lock().unwrap_or_else(PoisonError::into_inner) = gate;
     }
 

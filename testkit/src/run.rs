@@ -283,9 +283,9 @@ impl<S: Service> Run<S> {
             Message::Abort(number),
         );
         self.ensure_running()?;
-        self.world.crash_trigger.hold(Some(Arc::clone(&gate)));
+        self.world.crash_trigger.set_gate(Some(Arc::clone(&gate)));
         let ended = self.ensure_running()?.send_overtaking(&prepare, &abort, &gate);
-        self.world.crash_trigger.hold(None);
+        self.world.crash_trigger.set_gate(None);
         match ended {
             CallResult::Answered(OvertakenPrepare { vote, was_in_flight }) => {
                 self.is_situation_unreached |= !was_in_flight;

@@ -15,7 +15,7 @@ use unanimo_core::{Branch, BranchInput, BranchPhase, JoinAnswer, Record, Timesta
 use unanimo_proto::{Inquiry, PrepareVote};
 
 use crate::error::Refusal;
-use crate::journal::{Holds, PendingDecision};
+use crate::journal::{BranchRedo, PendingDecision};
 use crate::{Bytes, StopReason, StuckCall};
 
 /// A call of the resource manager. It returns the branch's next input, or none if the participant stops, a
@@ -109,11 +109,11 @@ impl Entry {
         self.branch.in_doubt().map(|promise| promise.prepared_at)
     }
 
-    /// What the branch holds under this redo.
-    pub(super) fn holds(&self, redo: Bytes) -> Holds {
+    /// Says whether this redo belongs to the branch's promise, or to work before the vote.
+    pub(super) fn classify_redo(&self, redo: Bytes) -> BranchRedo {
         match self.promised_at {
-            Some(_) => Holds::Promise(redo),
-            None => Holds::Work(redo),
+            Some(_) => BranchRedo::Promise(redo),
+            None => BranchRedo::Work(redo),
         }
     }
 
@@ -123,7 +123,7 @@ impl Entry {
         match self.branch.phase() {
             BranchPhase::Committing(prepared) => Some(PendingDecision {
                 call: StuckCall::Commit,
-                holds: self.holds(prepared.redo.clone()),
+                redo: self.classify_redo(prepared.redo.clone()),
                 end: Record::Committed {
                     transaction,
                     request_hash: prepared.request_hash,
@@ -131,7 +131,7 @@ impl Entry {
             }),
             BranchPhase::Aborting { redo, reason } => Some(PendingDecision {
                 call: StuckCall::Abort,
-                holds: self.holds(redo.clone()),
+                redo: self.classify_redo(redo.clone()),
                 end: Record::Aborted {
                     transaction,
                     reason: reason.clone(),

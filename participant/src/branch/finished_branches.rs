@@ -8,7 +8,7 @@ use unanimo_core::TransactionId;
 
 use super::Dependencies;
 use super::registry::Branches;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
 use crate::{ParticipantOptions, StopReason};
 
@@ -23,7 +23,7 @@ const MIN_BACKLOG_LIMIT: usize = 8192;
 
 pub(crate) struct FinishedBranches {
     branches: Arc<Branches>,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     options: Arc<ParticipantOptions>,
     lifecycle: Arc<Lifecycle>,
 }
@@ -66,7 +66,7 @@ impl FinishedBranches {
             if transactions.is_empty() {
                 return Ok(());
             }
-            let committed = self.branches.mark_stored(&transactions);
+            let committed = self.branches.note_stored(&transactions);
             self.journal.note_committed(&committed);
         }
     }

@@ -20,10 +20,10 @@ use unanimo_core::Generation;
 use unanimo_transport::Clock;
 
 use crate::ParticipantOptions;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{
-    CallSupervisor, EndedTransactions, HoldRestorer, PendingSync, ResourceCalls, StuckBranches,
+    CallSupervisor, EndedTransactions, PendingSync, PromiseRestorer, ResourceCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 
@@ -44,10 +44,10 @@ pub(crate) struct Dependencies {
     pub(crate) options: Arc<ParticipantOptions>,
     /// The generation of this process. A shared journal has its own.
     pub(crate) generation: Generation,
-    pub(crate) journal: Arc<dyn Journal>,
+    pub(crate) journal: Arc<dyn BranchJournal>,
     pub(crate) calls: Arc<ResourceCalls>,
     pub(crate) supervisor: Arc<CallSupervisor>,
-    pub(crate) restorer: Arc<HoldRestorer>,
+    pub(crate) restorer: Arc<PromiseRestorer>,
     pub(crate) stuck: Arc<StuckBranches>,
     pub(crate) ended: Arc<EndedTransactions>,
     pub(crate) pending_sync: Arc<PendingSync>,

@@ -14,7 +14,7 @@ use super::entry::{Entry, Requester};
 use super::registry::Branches;
 use crate::StartError;
 use crate::lifecycle::{Lifecycle, spawn_supervised, spawn_tracked};
-use crate::resource_manager::{BindingGuard, HoldRestorer, ResourceCalls};
+use crate::resource_manager::{BindingGuard, PromiseRestorer, ResourceCalls};
 use crate::storage::Store;
 
 /// Maximum time for which new transactions wait for the aborts of branches that have no Prepared record.
@@ -24,7 +24,7 @@ pub(crate) struct BranchRecovery {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
     binding: Option<Arc<BindingGuard>>,
-    restorer: Arc<HoldRestorer>,
+    restorer: Arc<PromiseRestorer>,
     store: Arc<Store>,
     start: Witness,
     lifecycle: Arc<Lifecycle>,

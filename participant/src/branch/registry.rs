@@ -32,7 +32,7 @@ use super::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::StopReason;
 use crate::error::Refusal;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::resource_manager::StuckBranches;
 use crate::statistics::Counters;
@@ -52,7 +52,7 @@ pub(crate) struct Branches {
     admission: AdmissionControl,
     effects: EffectRunner,
     dispatcher: Dispatcher,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     /// Serializes the calls of `confirm_recorded`.
     confirming: Mutex<()>,
     /// Notified when a caller may have begun to wait for a branch.
@@ -264,7 +264,7 @@ impl Branches {
     /// Repeats the commit of a branch, which a new generation of a shared journal may lack.
     pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
         if let Some(decision) = self.inspect(transaction, |entry| entry?.pending_decision()) {
-            let redo = decision.holds.into_redo();
+            let redo = decision.redo.into_bytes();
             self.note_commit_call(transaction, CommitCall::Pending);
             self.call(transaction, self.effects.commit_call(self, transaction, redo));
         }
@@ -398,8 +398,8 @@ impl Branches {
         }
     }
 
-    /// Marks branches as stored in the branch table. Returns the committed ones.
-    pub(super) fn mark_stored(&self, transactions: &[TransactionId]) -> Vec<TransactionId> {
+    /// Notes that branches are stored in the branch table. Returns the committed ones.
+    pub(super) fn note_stored(&self, transactions: &[TransactionId]) -> Vec<TransactionId> {
         let mut committed = Vec::new();
         for transaction in transactions {
             let mut shard = self.shards.lock(*transaction);

@@ -15,7 +15,7 @@ use super::registry::Branches;
 use super::settle::SetAsideBranches;
 use super::shared::SharedBranches;
 use crate::error::Refusal;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::resource_manager::{ResourceCalls, StuckBranches, StuckCall};
 
 /// What a message has to ask the database before it reaches its branch.
@@ -33,7 +33,7 @@ pub(crate) struct MessageRouter {
     in_doubt: Arc<BranchesInDoubt>,
     calls: Arc<ResourceCalls>,
     stuck: Arc<StuckBranches>,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
 }
 
 impl MessageRouter {

@@ -10,19 +10,19 @@ use super::Dependencies;
 use super::registry::Branches;
 use crate::StopReason;
 use crate::error::Refusal;
-use crate::journal::{Journal, PendingDecision};
+use crate::journal::{BranchJournal, PendingDecision};
 use crate::lifecycle::{Lifecycle, spawn_tracked};
 use crate::resource_manager::{
-    HoldRestorer, NotSetAside, Release, ResourceCalls, SettleError, Settlement, StuckBranches, StuckCall,
+    NotSetAside, PromiseRestorer, Release, ResourceCalls, SettleError, Settlement, StuckBranches, StuckCall,
 };
 
 #[derive(Clone)]
 pub(crate) struct SetAsideBranches {
     branches: Arc<Branches>,
     calls: Arc<ResourceCalls>,
-    restorer: Arc<HoldRestorer>,
+    restorer: Arc<PromiseRestorer>,
     stuck: Arc<StuckBranches>,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     participant: ParticipantId,
     generation: Generation,
     lifecycle: Arc<Lifecycle>,
@@ -51,7 +51,7 @@ impl SetAsideBranches {
         Ok(())
     }
 
-    /// Marks the decision of a branch that was set aside as applied. Returns when the record is durable.
+    /// Records the decision of a branch that was set aside as applied. Returns when the record is durable.
     pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<(), SettleError> {
         if let Err(Refusal::Stopped(reason)) = self.lifecycle.check_running() {
             return Err(SettleError::Stopped(reason));
@@ -115,7 +115,7 @@ impl SetAsideBranches {
             };
             let tried = self
                 .calls
-                .try_once(transaction, decision.call, decision.holds.into_redo());
+                .try_once(transaction, decision.call, decision.redo.into_bytes());
             match tried.await {
                 Some(true) => self.branches.finish_decision(transaction, None),
                 Some(false) => {}
@@ -124,8 +124,8 @@ impl SetAsideBranches {
         }
     }
 
-    /// Marks the decision of a branch as applied. Returns when the record is durable. None if the participant
-    /// stops first.
+    /// Records the decision of a branch as applied. Returns when the record is durable. None if the
+    /// participant stops first.
     async fn record_settled(
         &self,
         transaction: TransactionId,

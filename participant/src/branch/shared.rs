@@ -99,7 +99,7 @@ impl SharedBranches {
                     }
                     _ = requester.answer_vote(Ok(vote));
                 }
-                Ok(AnswerSource::Journal(witness)) => {
+                Ok(AnswerSource::BranchJournal(witness)) => {
                     let synced_at = Some(witness);
                     requester.answer_acknowledged(Acknowledgement { synced_at });
                 }

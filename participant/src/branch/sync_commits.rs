@@ -8,7 +8,7 @@ use unanimo_core::participant::shared_commit_witness;
 
 use super::Dependencies;
 use super::registry::Branches;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::PendingSync;
 
@@ -16,7 +16,7 @@ pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
     pending: Arc<PendingSync>,
     linger: Duration,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     lifecycle: Arc<Lifecycle>,
 }
 

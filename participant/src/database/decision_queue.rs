@@ -78,7 +78,7 @@ impl DecisionQueue {
     }
 
     /// Delays a new reservation while too many decisions wait. The caller must not hold a lock that a
-    /// decision needs. It holds its slot in the pool for operations, so that the end of a backlog releases at
+    /// decision needs. It keeps its slot in the pool for operations, so that the end of a backlog releases at
     /// most one reservation per connection.
     ///
     /// # Errors

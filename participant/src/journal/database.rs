@@ -20,7 +20,7 @@ use unanimo_core::{Branch, Operation, PrepareRequest, Record, RequestHash, Resol
 pub(crate) use self::client::SharedJournalClient;
 use self::outcomes::RecentOutcomes;
 pub(crate) use self::promises::{MAX_POLL_BACKOFF, POLL_INTERVAL};
-use super::{Call, Holds, Journal, PendingDecision};
+use super::{BranchJournal, BranchRedo, Call, PendingDecision};
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{CallSupervisor, EndedTransactions, ResourceCalls};
@@ -86,8 +86,13 @@ impl DatabaseJournal {
         }
     }
 
-    /// Marks a Commit that an operator has applied, and returns its witness. None if the participant stops.
-    async fn mark_settled(&self, transaction: TransactionId, request_hash: RequestHash) -> Option<Witness> {
+    /// Writes the mark of a Commit that an operator has applied, and returns its witness. None if the
+    /// participant stops.
+    async fn record_settlement(
+        &self,
+        transaction: TransactionId,
+        request_hash: RequestHash,
+    ) -> Option<Witness> {
         let settle = || self.shared.journal.settle(transaction, request_hash);
         loop {
             let generation = self.shared.generation();
@@ -105,7 +110,7 @@ impl DatabaseJournal {
     }
 }
 
-impl Journal for DatabaseJournal {
+impl BranchJournal for DatabaseJournal {
     fn prepare(
         &self,
         transaction: TransactionId,
@@ -147,12 +152,12 @@ impl Journal for DatabaseJournal {
         })
     }
 
-    fn abort(&self, transaction: TransactionId, holds: Holds) -> Call<'_, ()> {
+    fn abort(&self, transaction: TransactionId, redo: BranchRedo) -> Call<'_, ()> {
         // Adapters roll back a promise if and only if they get an empty redo. Work must never look like that,
         // whatever redo it has, because the promise under its id would be that of another process.
-        let redo = match holds {
-            Holds::Promise(_) => Some(Bytes::new()),
-            Holds::Work(redo) => (!redo.is_empty()).then_some(redo),
+        let redo = match redo {
+            BranchRedo::Promise(_) => Some(Bytes::new()),
+            BranchRedo::Work(redo) => (!redo.is_empty()).then_some(redo),
         };
         Box::pin(self.calls.abort(transaction, redo))
     }
@@ -170,7 +175,7 @@ impl Journal for DatabaseJournal {
         Box::pin(async move {
             // For the abort of unpromised work, the call could end another process's promise.
             let Some(PendingDecision {
-                holds: Holds::Promise(_),
+                redo: BranchRedo::Promise(_),
                 end,
                 ..
             }) = decision
@@ -180,7 +185,7 @@ impl Journal for DatabaseJournal {
             self.calls.settle(transaction, settlement).await?;
             Some(Ok(match end {
                 Record::Committed { request_hash, .. } => {
-                    Some(self.mark_settled(transaction, request_hash).await?)
+                    Some(self.record_settlement(transaction, request_hash).await?)
                 }
                 _ => None,
             }))

@@ -10,7 +10,7 @@ use unanimo_core::{
     Branch, ClusterId, Operation, Position, PrepareRequest, Record, Resolution, TransactionId, Vote,
 };
 
-use super::{Call, Holds, Journal, PendingDecision};
+use super::{BranchJournal, BranchRedo, Call, PendingDecision};
 use crate::blocking::run_blocking;
 use crate::error::Refusal;
 use crate::lifecycle::Lifecycle;
@@ -46,7 +46,7 @@ impl FolderJournal {
     }
 }
 
-impl Journal for FolderJournal {
+impl BranchJournal for FolderJournal {
     fn prepare(
         &self,
         transaction: TransactionId,
@@ -83,8 +83,8 @@ impl Journal for FolderJournal {
         Box::pin(async move { self.calls.commit(transaction, &redo).await })
     }
 
-    fn abort(&self, transaction: TransactionId, holds: Holds) -> Call<'_, ()> {
-        Box::pin(self.calls.abort(transaction, Some(holds.into_redo())))
+    fn abort(&self, transaction: TransactionId, redo: BranchRedo) -> Call<'_, ()> {
+        Box::pin(self.calls.abort(transaction, Some(redo.into_bytes())))
     }
 
     fn sync(&self) -> Call<'_, Option<Witness>> {

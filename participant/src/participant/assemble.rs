@@ -29,12 +29,12 @@ use crate::branch::{
     PromiseCheck, SetAsideBranches, SharedBranches,
 };
 use crate::heartbeats::Heartbeats;
-use crate::journal::{DatabaseJournal, FolderJournal, Journal, SharedJournalClient};
+use crate::journal::{BranchJournal, DatabaseJournal, FolderJournal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_supervised};
 use crate::peers::Peers;
 use crate::resource_manager::{
-    AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, EndedTransactions, HoldRestorer,
-    PendingSync, ResourceCalls, StuckBranches,
+    AnyResourceManager, BindingFile, BindingGuard, CallSupervisor, EndedTransactions, PendingSync,
+    PromiseRestorer, ResourceCalls, StuckBranches,
 };
 use crate::shared_journal::SharedJournal;
 use crate::statistics::Counters;
@@ -103,7 +103,7 @@ struct ManagerComponents {
     counters: Arc<Counters>,
     stuck: Arc<StuckBranches>,
     supervisor: Arc<CallSupervisor>,
-    restorer: Arc<HoldRestorer>,
+    restorer: Arc<PromiseRestorer>,
     calls: Arc<ResourceCalls>,
     ended: Arc<EndedTransactions>,
 }
@@ -282,7 +282,12 @@ impl Assembly {
         let supervisor =
             CallSupervisor::new(lifecycle, &counters, &self.jitter, options.retry_pause_max, store);
         let supervisor = Arc::new(supervisor);
-        let restorer = Arc::new(HoldRestorer::new(&self.manager, &supervisor, &stuck, lifecycle));
+        let restorer = Arc::new(PromiseRestorer::new(
+            &self.manager,
+            &supervisor,
+            &stuck,
+            lifecycle,
+        ));
         let manager = Arc::clone(&self.manager);
         let calls = ResourceCalls::new(
             manager,
@@ -306,7 +311,7 @@ impl Assembly {
     fn dependencies(
         &self,
         manager: ManagerComponents,
-        journal: Arc<dyn Journal>,
+        journal: Arc<dyn BranchJournal>,
         generation: Generation,
     ) -> Dependencies {
         let options = &self.options;

@@ -114,7 +114,7 @@ impl Participant {
     }
 
     /// Maximum time for which the work of an interactive transaction is held.
-    pub(crate) fn max_hold_time(&self) -> Duration {
+    pub(crate) fn max_join_time(&self) -> Duration {
         self.inner.options.joined_for_at_most
     }
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use unanimo_core::{BUSY, Operation, Resolution, TransactionId};
 
 use super::any_resource_manager::AnyResourceManager;
-use super::restore::HoldRestorer;
+use super::restore::PromiseRestorer;
 use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
 use crate::lifecycle::Lifecycle;
@@ -28,7 +28,7 @@ const MAX_LOCK_HOLDERS: usize = 16;
 pub(crate) struct ResourceCalls {
     manager: Arc<dyn AnyResourceManager>,
     supervisor: Arc<CallSupervisor>,
-    restorer: Arc<HoldRestorer>,
+    restorer: Arc<PromiseRestorer>,
     stuck: Arc<StuckBranches>,
     lifecycle: Arc<Lifecycle>,
     redo_bytes: usize,
@@ -64,7 +64,7 @@ impl ResourceCalls {
     pub(crate) fn new(
         manager: Arc<dyn AnyResourceManager>,
         supervisor: &Arc<CallSupervisor>,
-        restorer: &Arc<HoldRestorer>,
+        restorer: &Arc<PromiseRestorer>,
         stuck: &Arc<StuckBranches>,
         lifecycle: &Arc<Lifecycle>,
         redo_bytes: usize,
@@ -180,8 +180,8 @@ impl ResourceCalls {
 
     /// Calls `vote` for a branch that has holds. None if the participant stops, which leaves the result
     /// unknown.
-    pub(crate) async fn vote(&self, transaction: TransactionId, held: Bytes) -> Option<Resolution> {
-        let redo = held.clone();
+    pub(crate) async fn vote(&self, transaction: TransactionId, work_redo: Bytes) -> Option<Resolution> {
+        let redo = work_redo.clone();
         let call = async { self.manager.vote(transaction, redo).await };
         let (reason, redo) = match self.supervisor.attempt(transaction, "vote", call).await {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
@@ -196,9 +196,9 @@ impl ResourceCalls {
                 return Some(Resolution::Yes { redo });
             }
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
-            Ok(Preparation::No { reason }) => (reason, held),
+            Ok(Preparation::No { reason }) => (reason, work_redo),
             // The branch's holds are unknown after the failure, so `abort` has to release any that exist.
-            Err(failure) => (self.supervisor.reason_if_survivable(failure)?, held),
+            Err(failure) => (self.supervisor.reason_if_survivable(failure)?, work_redo),
         };
         Some(Resolution::NoWithHolds {
             reason: truncate_reason(reason),

@@ -51,8 +51,8 @@ impl EndedTransactions {
         QueuePosition(queue.taken + queue.transactions.len())
     }
 
-    /// Marks the transactions up to this position as confirmed, which means that the cluster refuses any copy
-    /// of the journal that lacks one of their Committed records.
+    /// Notes that the transactions up to this position are confirmed, which means that the cluster refuses
+    /// any copy of the journal that lacks one of their Committed records.
     pub(crate) fn confirm(&self, up_to: QueuePosition) {
         let mut queue = self.lock();
         queue.confirmed = queue.confirmed.max(up_to.0.saturating_sub(queue.taken));

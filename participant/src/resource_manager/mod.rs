@@ -21,7 +21,7 @@ pub(crate) use branch_deadline::with_branch_deadline;
 pub(crate) use calls::{PrepareAttempt, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use pending_sync::{PendingCommit, PendingSync};
-pub(crate) use restore::HoldRestorer;
+pub(crate) use restore::PromiseRestorer;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};
 pub(crate) use supervisor::{CallSupervisor, truncate_reason};

@@ -27,16 +27,16 @@ const REMEDY: &str = "repair the storage of the resource manager; restart the se
                       docs/operations/runbook.md, \"No promise can be restored\", has details";
 
 /// Restores holds, and tracks those that are still missing.
-pub(crate) struct HoldRestorer {
+pub(crate) struct PromiseRestorer {
     manager: Arc<dyn AnyResourceManager>,
     supervisor: Arc<CallSupervisor>,
     stuck: Arc<StuckBranches>,
     lifecycle: Arc<Lifecycle>,
     /// Locked while `restore` runs, so that `settle` waits for it.
-    missing_holds: tokio::sync::Mutex<MissingHolds>,
+    missing_holds: tokio::sync::Mutex<UnrestoredPromises>,
 }
 
-impl HoldRestorer {
+impl PromiseRestorer {
     pub(crate) fn new(
         manager: &Arc<dyn AnyResourceManager>,
         supervisor: &Arc<CallSupervisor>,
@@ -68,7 +68,7 @@ impl HoldRestorer {
             };
             let is_lost = matches!(failure, CallFailure::PromiseLost(_));
             let failure = failure.into_error();
-            missing.promises.push(MissingHold {
+            missing.promises.push(UnrestoredPromise {
                 transaction,
                 redo: redo.clone(),
                 error: error_text(&*failure),
@@ -201,7 +201,7 @@ impl HoldRestorer {
     }
 
     /// Calls `restore` for one branch, and removes it from the list on success.
-    async fn retry_restore(&self, missing: &mut MissingHolds, at: usize) -> bool {
+    async fn retry_restore(&self, missing: &mut UnrestoredPromises, at: usize) -> bool {
         let promise = &mut missing.promises[at];
         match self.try_restore(promise.transaction, &promise.redo).await {
             Ok(()) => {
@@ -220,7 +220,7 @@ impl HoldRestorer {
         }
     }
 
-    /// Marks a branch that was set aside as applied by an operator. Waits for a running `restore`, whose
+    /// Notes that an operator has settled a branch that was set aside. Waits for a running `restore`, whose
     /// holds would otherwise never be released.
     pub(crate) async fn settle(&self, transaction: TransactionId) -> Result<Settlement, NotSetAside> {
         let mut missing = self.missing_holds.lock().await;
@@ -242,15 +242,15 @@ const MAX_FAILED_ROUNDS: u32 = 10;
 
 /// Prepared branches of earlier generations whose holds are not restored yet, in journal order.
 #[derive(Default)]
-struct MissingHolds {
-    promises: Vec<MissingHold>,
+struct UnrestoredPromises {
+    promises: Vec<UnrestoredPromise>,
     /// Whether this generation has restored a hold.
     is_one_restored: bool,
     /// Consecutive rounds in which no `restore` succeeded or returned `Unavailable`.
     failed_rounds: u32,
 }
 
-struct MissingHold {
+struct UnrestoredPromise {
     transaction: TransactionId,
     redo: Bytes,
     /// The last error of the resource manager.
@@ -261,14 +261,14 @@ struct MissingHold {
     is_aborted: bool,
 }
 
-impl MissingHolds {
+impl UnrestoredPromises {
     /// Whether the fault lies with individual branches, and not with the storage.
     fn is_fault_per_branch(&self) -> bool {
         self.are_all_lost_or_aborted() || self.is_one_restored && self.failed_rounds >= MAX_FAILED_ROUNDS
     }
 
     fn are_all_lost_or_aborted(&self) -> bool {
-        let is_free = |promise: &MissingHold| promise.is_lost || promise.is_aborted;
+        let is_free = |promise: &UnrestoredPromise| promise.is_lost || promise.is_aborted;
         self.promises.iter().all(is_free)
     }
 

@@ -31,8 +31,8 @@ const REMEDY: &str = "make the branch's data match the decision by hand, then ru
 const RESTORE_REMEDY: &str = "fix the cause of the error; the participant retries `restore`, at the latest when \
                               it receives the decision";
 
-/// Prefix that marks a recorded failure as one of `restore`; failures without it come from a commit or an
-/// abort. The branch table stores this text, so it must never change.
+/// Prefix that identifies a recorded failure as one of `restore`; failures without it come from a commit or
+/// an abort. The branch table stores this text, so it must never change.
 pub(crate) const RESTORE_FAILED: &str = "its holds could not be restored: ";
 
 /// A branch that the resource manager cannot finish. The coordinators redeliver the decision until it is

@@ -126,12 +126,12 @@ where
         let answered = span.enter(|| self.inner.call(request));
         let reporting = async move {
             let mut response = answered.await?;
-            let (reports, hold) = enlistment.close();
+            let (reports, join_time) = enlistment.close();
             add_reports(response.headers_mut(), enlistment.report_untouched(), reports);
-            if let Some(hold) = hold {
+            if let Some(join_time) = join_time {
                 response
                     .headers_mut()
-                    .insert(HOLD_KEY, whole_milliseconds(hold).into());
+                    .insert(HOLD_KEY, whole_milliseconds(join_time).into());
             }
             Ok::<_, S::Error>(response)
         };
@@ -291,7 +291,7 @@ impl Enlistment {
         joined
     }
 
-    /// Marks an operation as running. Returns its context, and what the call has joined before it.
+    /// Notes that an operation is running. Returns its context, and what the call has joined before it.
     fn begin_operation(&self) -> Result<(Context, Option<CallWork>), JoinError> {
         let mut context = self.call.context.clone();
         context.remaining = context.remaining.saturating_sub(self.call.arrived.elapsed());
@@ -329,10 +329,10 @@ impl Enlistment {
         let joined = branches
             .clone()
             .filter(|branch| branch.state == BranchState::Joined);
-        let hold = joined.map(|branch| branch.participant.max_hold_time()).min();
+        let join_time = joined.map(|branch| branch.participant.max_join_time()).min();
         (
             branches.map(report).collect(),
-            hold.filter(|hold| *hold < self.call.context.remaining),
+            join_time.filter(|time| *time < self.call.context.remaining),
         )
     }
 

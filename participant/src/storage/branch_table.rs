@@ -90,7 +90,7 @@ impl BranchTable {
         let branch = value.and_then(|value| decode_finished_branch(transaction, &value).ok());
         Ok(branch.map(|branch| match branch.phase() {
             BranchPhase::Finished(finish) => finish.clone(),
-            phase => unreachable!("the table holds finished branches only, not {phase:?}"),
+            phase => unreachable!("the table stores finished branches only, not {phase:?}"),
         }))
     }
 

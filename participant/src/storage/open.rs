@@ -98,7 +98,7 @@ pub(crate) fn journal_options(options: &ParticipantOptions) -> Options {
     // The journal spans a retention window, perhaps a thousand segments, and only replay reads it. So it does
     // not keep every segment's file open.
     journal.reads_back = false;
-    // A record holds the redo, the members' names, and little else.
+    // A record contains the redo, the members' names, and little else.
     let names = options.request.members.saturating_mul(80);
     let record = options.redo_bytes.saturating_add(names).saturating_add(4096);
     journal.max_record_bytes = u32::try_from(record).unwrap_or(u32::MAX);

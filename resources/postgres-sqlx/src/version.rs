@@ -18,7 +18,7 @@ pub(crate) fn parse(url: &str) -> Result<PgConnectOptions, BoxError> {
     Ok(url.parse()?)
 }
 
-/// Marks SQL as safe against injection: it comes from this library, which quotes all names.
+/// Declares SQL safe against injection: it comes from this library, which quotes all names.
 pub(crate) fn simple_query(statements: &str) -> RawSql {
     raw_sql(AssertSqlSafe(statements))
 }

@@ -9,12 +9,12 @@ use crate::ParticipantOptions;
 use crate::branch::Dependencies;
 use crate::branch::entry::{Entry, Requester};
 use crate::error::Refusal;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
 
 pub(super) struct AdmissionControl {
     options: Arc<ParticipantOptions>,
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     lifecycle: Arc<Lifecycle>,
 }
 

@@ -16,13 +16,13 @@ use crate::branch::Dependencies;
 use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::error::Refusal;
-use crate::journal::Journal;
+use crate::journal::BranchJournal;
 use crate::resource_manager::{PendingCommit, PendingSync, with_branch_deadline};
 use crate::statistics::Counters;
 use crate::{Bytes, Durable, StopReason};
 
 pub(super) struct EffectRunner {
-    journal: Arc<dyn Journal>,
+    journal: Arc<dyn BranchJournal>,
     pending_sync: Arc<PendingSync>,
     in_doubt: Arc<BranchesInDoubt>,
     participant: ParticipantId,
@@ -158,9 +158,9 @@ impl EffectRunner {
 
     fn abort_call(&self, entry: &Entry, redo: Bytes) -> ResourceCall {
         let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
-        let holds = entry.holds(redo);
+        let redo = entry.classify_redo(redo);
         Box::pin(async move {
-            journal.abort(tx, holds).await?;
+            journal.abort(tx, redo).await?;
             Some(BranchInput::Applied)
         })
     }

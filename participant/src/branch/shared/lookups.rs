@@ -34,7 +34,7 @@ pub(super) enum AnswerSource {
     /// The process that works on the branch has voted.
     Peer(PrepareVote),
     /// The journal has the commit, and a sync with this witness covers it.
-    Journal(Witness),
+    BranchJournal(Witness),
     /// This branch, read from the journal, answers regardless of the local entry.
     Detached(Branch),
 }
@@ -146,7 +146,7 @@ impl Lookups {
             }
             Route::SyncCommit => {
                 match shared_commit_witness(generation, self.journal.sync_commits().await?) {
-                    Some(witness) => LookupStep::Answer(AnswerSource::Journal(witness)),
+                    Some(witness) => LookupStep::Answer(AnswerSource::BranchJournal(witness)),
                     None => LookupStep::ReadAgainAfter(POLL_INTERVAL),
                 }
             }

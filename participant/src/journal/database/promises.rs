@@ -197,10 +197,10 @@ impl DatabaseJournal {
     pub(super) async fn promise(
         &self,
         transaction: TransactionId,
-        held: Bytes,
+        work_redo: Bytes,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let resolution = self.try_promise(transaction, held, request).await?;
+        let resolution = self.try_promise(transaction, work_redo, request).await?;
         if matches!(resolution, Resolution::Promised(_)) {
             return Some(resolution);
         }
@@ -211,13 +211,16 @@ impl DatabaseJournal {
     async fn try_promise(
         &self,
         transaction: TransactionId,
-        held: Bytes,
+        work_redo: Bytes,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        if held == LOCKED {
+        if work_redo == LOCKED {
             return Some(match self.unlock(transaction).await? {
                 Ok(()) => Resolution::ReadOnly,
-                Err(reason) => Resolution::NoWithHolds { reason, redo: held },
+                Err(reason) => Resolution::NoWithHolds {
+                    reason,
+                    redo: work_redo,
+                },
             });
         }
         let hash = request.request_hash;
@@ -226,7 +229,7 @@ impl DatabaseJournal {
         let call = async { self.shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithHolds {
             reason: truncate_reason(reason),
-            redo: held,
+            redo: work_redo,
         };
         let promised = self.supervisor.attempt(transaction, "promise", call).await;
         Some(match promised {

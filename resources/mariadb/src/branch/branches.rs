@@ -32,7 +32,7 @@ pub(crate) enum Branch {
 #[derive(Clone, Default)]
 pub(crate) struct Branches(Arc<Mutex<HashMap<TransactionId, Branch>>>);
 
-/// Drop guard of a running call: marks the branch as interrupted if it is dropped before
+/// Drop guard of a running call: flags the branch as interrupted if it is dropped before
 /// [`finish`](Self::finish).
 pub(crate) struct Call {
     branches: Branches,
@@ -98,7 +98,7 @@ impl Branches {
         branches.entry(transaction).or_insert(Branch::FromEarlierRun);
     }
 
-    /// Marks a promise as being rolled back, so that the sweep does not report it as lost.
+    /// Notes that a promise is being rolled back, so that the sweep does not report it as lost.
     pub(crate) fn expect_rollback(&self, transaction: TransactionId) {
         if let Some(branch) = self.lock().get_mut(&transaction)
             && let Branch::Promised(session) = branch

@@ -22,7 +22,7 @@ use crate::connections::kill::end_connections;
 use crate::connections::pool::{ParticipantDialer, Pool};
 use crate::connections::session::{BEGIN, ROLLBACK, Session};
 use crate::flavor::{Flavor, YEAR};
-use crate::journal::{Journal, tables};
+use crate::journal::{JournalView, tables};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 
@@ -63,7 +63,7 @@ pub(crate) struct Database {
     connections_with_holds: usize,
     operation_timeout: Duration,
     /// The journal in the database. Used only by a participant without a data folder.
-    journal: Journal,
+    journal: JournalView,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
 }
@@ -129,7 +129,7 @@ impl Database {
             finishing: pool(finishing, options.finishing_connections, false),
             decision_queue: DecisionQueue::new(options.finishing_connections),
             operation_timeout: options.operation_timeout.min(MAX_TIMEOUT),
-            journal: Journal::default(),
+            journal: JournalView::default(),
             earlier_runs: EarlierRuns::default(),
             names,
             target,
@@ -148,7 +148,7 @@ impl Database {
         &self.branches
     }
 
-    pub(crate) fn journal(&self) -> &Journal {
+    pub(crate) fn journal(&self) -> &JournalView {
         &self.journal
     }
 

@@ -11,7 +11,7 @@ use unanimo_sql::BoxError;
 use unanimo_sql::mariadb::target::Target;
 
 use super::processes::{self, ProcessState};
-use super::{Journal, tables};
+use super::{JournalView, tables};
 use crate::names::Names;
 
 /// With read committed each statement sees the latest commits, even after it has waited for a lock. The
@@ -27,7 +27,7 @@ pub(super) struct HeartbeatConnection {
     health: LocalHealth,
 }
 
-impl Journal {
+impl JournalView {
     /// Sends a heartbeat, fences silent processes, and reads the state that all processes share. Begins a
     /// generation if the latest one has no live process.
     pub(crate) async fn read_shared_state(

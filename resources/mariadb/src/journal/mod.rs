@@ -47,7 +47,7 @@ use heartbeat::HeartbeatConnection;
 
 /// This process's view of the journal.
 #[derive(Default)]
-pub(crate) struct Journal {
+pub(crate) struct JournalView {
     heartbeat: tokio::sync::Mutex<Option<HeartbeatConnection>>,
     state: Mutex<State>,
     syncs: CallBatcher<Witness>,
@@ -71,7 +71,7 @@ pub(crate) struct LivenessLock {
     pub(crate) is_confirmed: bool,
 }
 
-impl Journal {
+impl JournalView {
     pub(crate) fn syncs(&self) -> &CallBatcher<Witness> {
         &self.syncs
     }

@@ -262,7 +262,7 @@ pub(crate) fn select_overdue_promises(names: &Names, seconds: u32) -> String {
     )
 }
 
-/// Marks a transaction as committed by hand.
+/// Writes the mark of a transaction that an operator has committed by hand.
 pub(crate) fn settle(names: &Names, transaction: TransactionId, request: RequestHash) -> String {
     let (participant, request) = (names.owner(), bytes_literal(request.as_bytes()));
     format!(

@@ -57,8 +57,8 @@ impl<D: Driver> Branches<D> {
         }
     }
 
-    /// Marks the record of a promise as being written. Returns the number of other branches with a running
-    /// call and no record.
+    /// Notes that the record of a promise is being written. Returns the number of other branches with a
+    /// running call and no record.
     pub(crate) fn record(&self, transaction: TransactionId) -> usize {
         let mut branches = self.lock();
         if let Some(branch) = branches.get_mut(&transaction)
@@ -89,8 +89,8 @@ impl<D: Driver> Branches<D> {
         self.lock().entry(transaction).or_insert(Branch::Earlier);
     }
 
-    /// Marks a branch as being rolled back, so that the sweep does not report its promise as lost. Returns
-    /// whether an earlier rollback may have reached the server, which is ruled out only for the first
+    /// Notes that a branch is being rolled back, so that the sweep does not report its promise as lost.
+    /// Returns whether an earlier rollback may have reached the server, which is ruled out only for the first
     /// rollback of an interrupted branch.
     pub(crate) fn expect_rollback(&self, transaction: TransactionId) -> bool {
         let mut branches = self.lock();

@@ -19,7 +19,7 @@ use unanimo_sql::postgres::driver::Driver;
 use crate::branch::branches::Branches;
 use crate::checks::start::StartCheck;
 use crate::journal::tables::{self, RecordVersion};
-use crate::journal::{Journal, RecordResult, lookups};
+use crate::journal::{JournalView, RecordResult, lookups};
 use crate::promise::PromiseKind;
 use crate::server::{BATCH, Server};
 
@@ -33,7 +33,7 @@ pub(crate) struct JournalClient<D: Driver> {
     server: Arc<Server>,
     branches: Arc<Branches<D>>,
     start: Arc<StartCheck>,
-    journal: Journal,
+    journal: JournalView,
     /// The kind of promises that this process has claimed.
     claimed: OnceLock<PromiseKind>,
     /// Maximum wait for the cluster's confirmation after a restart of the server.
@@ -56,7 +56,7 @@ impl<D: Driver> JournalClient<D> {
             server: Arc::clone(server),
             branches: Arc::clone(branches),
             start: Arc::clone(start),
-            journal: Journal::default(),
+            journal: JournalView::default(),
             claimed: OnceLock::new(),
             confirmation_timeout,
             lookups: Semaphore::new(server.connections().div_ceil(2)),
@@ -102,7 +102,7 @@ impl<D: Driver> JournalClient<D> {
     }
 
     /// Deletes the records that crashed processes have left behind, if that is
-    /// [due](Journal::is_clean_up_due).
+    /// [due](JournalView::is_clean_up_due).
     pub(crate) async fn clean_up(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         if self.journal.is_clean_up_due() {
             self.server
@@ -145,11 +145,11 @@ impl<D: Driver> JournalClient<D> {
         Ok(())
     }
 
-    /// Binds the participant's name to one kind of promises, and fails if the name is already bound to the
+    /// Claims one kind of promises for the participant's name, and fails if the name already has the
     /// other kind.
     ///
     /// Each kind has its own table of marks, so a process of the other kind would run a repeated Prepare
-    /// again. The binding is permanent, because a suspended process looks like a dead one, and a Prepare may
+    /// again. The claim is permanent, because a suspended process looks like a dead one, and a Prepare may
     /// be repeated for a whole retention window.
     async fn claim_kind(&self, kind: PromiseKind) -> Result<(), ResourceError> {
         let (names, own) = (&self.server.names, kind.name());

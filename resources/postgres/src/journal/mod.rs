@@ -21,9 +21,9 @@ use records::Records;
 /// not delete. It is long, because the statement reads the whole table.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The state of the journal in this process.
+/// This process's view of the journal.
 #[derive(Default)]
-pub(crate) struct Journal {
+pub(crate) struct JournalView {
     state: Mutex<ProcessState>,
     records: Records,
 }
@@ -34,7 +34,7 @@ struct ProcessState {
     cleaned_up: Option<Instant>,
 }
 
-impl Journal {
+impl JournalView {
     pub(crate) fn set_generation(&self, generation: Generation) {
         self.state().generation = generation;
     }
