@@ -1,7 +1,13 @@
 //! The participant library, which services embed to take part in Unanimo transactions.
 //!
-//! A service implements one trait, [`ResourceManager`]: prepare, commit, abort, restore. This crate adds the
-//! gRPC endpoints, the journal, an index of finished branches, recovery, and inquiries about decisions.
+//! A transaction changes several services, or none. Each service first promises that it can commit its part,
+//! the *branch*, and keeps that promise through crashes until the coordinators tell it their decision. The
+//! service implements one trait, [`ResourceManager`]: prepare, commit, abort, restore. This crate adds the
+//! gRPC endpoints, the journal, recovery, and inquiries about decisions.
+//!
+//! A service on PostgreSQL, MariaDB or MySQL need not implement the trait: it takes its resource manager from
+//! `unanimo-postgres`, `unanimo-postgres-sqlx` or `unanimo-mariadb`. A service with any other store writes
+//! its own, as below, and checks it with `unanimo-testkit`.
 //!
 //! ```
 //! use std::sync::{Arc, atomic::{AtomicI64, Ordering}};
@@ -75,6 +81,23 @@
 //!
 //! Nothing is durable before the vote: a restart loses the work, and the deadline aborts it.
 //!
+//! # Terms
+//!
+//! - The *holds* of a branch are whatever its resource manager has locked or set apart for it, so that its
+//!   commit cannot fail. (The `Holds` of the database adapters are a feature of their own: goods that are set
+//!   apart before there is a transaction.)
+//! - The *redo* is the bytes that `prepare` returns with its Yes. The participant stores them, and passes
+//!   them to `commit`, `abort` and `restore`.
+//! - A *promise* is a durable Yes. Its branch is *in doubt* until it learns the decision.
+//! - The *journal* is where promises are durable: files in a data folder, or, for a participant [without a
+//!   folder](ParticipantOptions::without_folder), tables in the service's database that several processes
+//!   share.
+//! - A *mark* is a row that a resource manager commits together with a branch's effects. After a crash it
+//!   proves that the commit has happened.
+//! - A [`Binding`] ties a data folder to its database, so that a start on another database is refused.
+//!
+//! R1 to R14 are the rules of the protocol, in `docs/internals/protocol.md`.
+//!
 //! # Guarantees
 //!
 //! - **A Yes is durable** (R3). It is sent only after its record is on disk. After a restart its holds are
@@ -104,7 +127,7 @@
 //! effects in order. A branch in flight is in memory and in the journal. A finished one moves to the branch
 //! table, in batches, once its record is durable; replay restores the entries that the table loses in a
 //! crash. A bookmark in the table lets a start skip the part of the journal that the table covers;
-//! `participant/README.md` shows why that loses no prepared branch.
+//! `docs/internals/durability.md` shows why that loses no prepared branch.
 //!
 //! Coordinators send the watermark below which transactions are closed (R7). In the background the
 //! participant makes it durable, drops finished branches below it from the branch table, and releases the

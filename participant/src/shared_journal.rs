@@ -1,4 +1,5 @@
-//! A journal that several identical processes of one participant share, in the database of their service.
+//! Internal to Unanimo: the interface of a journal that several identical processes of one participant share,
+//! in the database of their service.
 //!
 //! Database adapters implement the journal, and must also be able to commit or roll back a transaction that
 //! another process has prepared. Calls are retried after [`ResourceError::Unavailable`], except `promise`,

@@ -1,5 +1,21 @@
-//! The branches of this participant. [`Branches`] owns their state machines and gives them inputs. Recovery,
-//! lookups in a shared journal, group commit and operators' actions are separate components on top of it.
+//! The branches of this participant: its part of each transaction, from the first message until it is
+//! forgotten.
+//!
+//! The rules of a branch are a state machine in the core, [`Branch`](unanimo_core::Branch), which does no IO.
+//! This module is its driver. A Prepare takes this path:
+//!
+//! 1. [`MessageRouter`] receives the message from the server. With a shared journal, [`SharedBranches`] first
+//!    finds out whether another process has the branch.
+//! 2. [`Branches`], the registry, finds or creates the branch, and gives it the message as an input. The
+//!    caller waits in the branch's entry.
+//! 3. The state machine asks for a call of the resource manager. Its result is the next input.
+//! 4. After a Yes the state machine asks for a Prepared record. Only the input that reports this record
+//!    durable makes it send the vote.
+//!
+//! A Commit or an Abort goes the same way. The other components act when no message comes:
+//! [`BranchesInDoubt`] schedules inquiries about overdue decisions, [`CommitSyncer`] makes batches of commits
+//! durable, [`FinishedBranches`] moves finished branches out of memory, [`BranchRecovery`] brings promises
+//! back after a restart, and [`SetAsideBranches`] carries out an operator's commands.
 
 mod describe;
 mod entry;

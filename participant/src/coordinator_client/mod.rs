@@ -1,4 +1,11 @@
-//! Calls to the coordinators: registration, and inquiries about branches in doubt.
+//! Calls to the coordinators. Mostly they call the participant; it calls them for two reasons.
+//!
+//! A process *registers* its address and the position of its journal. The cluster compares that position with
+//! the highest one that it has seen, and so detects a start from an old copy of the data, which may lack
+//! promises (R11). [`Registrar`] does this for a data folder, and [`SharedRegistrar`] for a shared journal.
+//!
+//! A branch that has voted Yes may never get its Commit or Abort, as when the leader dies. It must not decide
+//! by itself, so [`Inquirer`] asks until the cluster answers (R5).
 
 mod inquiry;
 mod registration;

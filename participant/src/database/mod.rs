@@ -1,4 +1,14 @@
-//! Code that the database adapters share, in addition to the [shared journal](crate::shared_journal).
+//! Internal to Unanimo: what the database adapters share, in addition to the [shared
+//! journal](crate::shared_journal). Any release may change it.
+//!
+//! PostgreSQL and MariaDB need different SQL, but the same steps in the same order. This module has the
+//! order, and an adapter supplies the statements:
+//!
+//! - [`reservations`], [`HoldExpiry`] and [`DecisionQueue`] run reservations, and the holds that customers
+//!   take before there is a transaction.
+//! - [`Handlers`] passes the queries of a request handler to the SQL transaction of its branch.
+//! - [`EarlierRuns`], [`sweep()`] and [`LocalHealth`] clean up after processes and calls that have died,
+//!   whose sessions and locks would otherwise stay at the server.
 
 mod call_batcher;
 mod decision_queue;

@@ -1,5 +1,14 @@
-//! The trait that a service implements, and the calls to it: retries, group commit, and branches that cannot
-//! be finished.
+//! The trait that a service implements, and the calls to it.
+//!
+//! The resource manager is the service's code, so any call may fail, panic or take long. What follows depends
+//! on the stage. Before the vote the branch can still say No. After a Yes it cannot give up, so
+//! [`ResourceCalls`] retries `commit` and `abort` with backoff. [`CallSupervisor`] classifies each failure,
+//! and stops the participant if the storage is broken (R10). A single branch that cannot be finished does not
+//! stop the others: [`StuckBranches`] lists it for an operator.
+//!
+//! At a start, [`BindingGuard`] checks that the database belongs to this data folder, and [`PromiseRestorer`]
+//! has the resource manager take the holds of all promises again, before any new transaction could take the
+//! same resources.
 
 mod any_resource_manager;
 mod api;

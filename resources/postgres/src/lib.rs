@@ -23,7 +23,8 @@
 //! server settings and the limits.
 //!
 //! For highly contended rows, or a server that does not support prepared transactions, implement
-//! [`Reservation`] instead.
+//! [`Reservation`] instead. This crate runs the service's SQL through `tokio-postgres`;
+//! `unanimo-postgres-sqlx` does the same for sqlx.
 //!
 //! # Guarantees
 //!

@@ -1,4 +1,9 @@
-//! The branches of a participant in its database: the code that reservations and XA share.
+//! The branches of a participant in its database.
+//!
+//! A promise is either a reservation, which is a committed row of the [`table`] of branches, or a prepared
+//! [`xa`] branch. [`database`] has what both kinds share: the pools, the takeover from earlier runs, and the
+//! marks that prove commits. [`branches`] remembers what this run has promised, and [`sweep`] periodically
+//! compares that with the server.
 
 pub(crate) mod branches;
 pub(crate) mod database;

@@ -1,5 +1,10 @@
 //! The library's own connections to PostgreSQL: connection strings, TLS, dialling, and the interface to a
 //! service's driver.
+//!
+//! Operators expect a connection string to mean what it means to `psql`, and no Rust driver reads all of it.
+//! So [`connection_string`] parses it as libpq does, with the environment and the password file. A
+//! [`target::Target`] then dials with the result, either a [`connection::Connection`] for the library's
+//! statements, or a connection of the service's own [`driver::Driver`].
 
 pub mod connection;
 pub mod connection_string;
