@@ -3,9 +3,9 @@
 use mysql_async::prelude::Queryable as _;
 use unanimo_participant::{Binding, ResourceError, ResourceManager};
 
-use crate::binding_rules::check_bindings;
 use crate::cluster::{connect, database_options};
-use crate::promise_rules::{check_repeated_yes, check_wrappers};
+use crate::per_database::binding_rules::check_bindings;
+use crate::per_database::promise_rules::{check_repeated_yes, check_wrappers};
 use crate::support::{Scripts, TIMEOUT, World, open_xa, take_lamp, xa_id};
 
 /// Binds an unbound database, and repeats that as after a lost reply.

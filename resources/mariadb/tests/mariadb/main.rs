@@ -6,8 +6,6 @@
 // The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort
 // first.
 mod all_rules;
-#[path = "../../../postgres/tests/postgres/binding_rules.rs"]
-mod binding_rules;
 mod bindings;
 mod client_certificates;
 mod cluster;
@@ -27,11 +25,9 @@ mod logged_faults;
 #[allow(dead_code, reason = "every user of the SQL layer shares this module")]
 #[path = "../../../sql/tests/sql/mistakes.rs"]
 mod mistakes;
+#[path = "../../../suite/per_database/mod.rs"]
+mod per_database;
 mod processes;
-#[path = "../../../postgres/tests/postgres/promise_rules.rs"]
-mod promise_rules;
-#[path = "../../../postgres/tests/postgres/reader.rs"]
-mod reader;
 mod reads_after_commit;
 mod reservations;
 mod reserving_processes;

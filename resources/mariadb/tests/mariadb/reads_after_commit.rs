@@ -12,7 +12,7 @@ use unanimo_mariadb::{BoxError, Reservation, Sql, Vote, Xa};
 use unanimo_participant::{Enlistment, JoinLayer, ParticipantId};
 
 use crate::cluster::{Shop, connect, database_options};
-use crate::reader::{SLOW_SYNC, read_after_each_commit};
+use crate::per_database::reader::{SLOW_SYNC, read_after_each_commit};
 use crate::support::{TIMEOUT, World, connect_xa};
 
 async fn insert(sql: &mut Sql, number: usize) -> Result<(), BoxError> {

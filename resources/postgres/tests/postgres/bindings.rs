@@ -3,8 +3,8 @@
 use unanimo_participant::{Binding, ParticipantOptions, ResourceError, ResourceManager as _};
 use unanimo_postgres::{Postgres, PostgresOptions};
 
-use crate::binding_rules::check_bindings;
-use crate::promise_rules::{check_repeated_yes, check_wrappers};
+use crate::per_database::binding_rules::check_bindings;
+use crate::per_database::promise_rules::{check_repeated_yes, check_wrappers};
 use crate::support::{Plan, Plans, TIMEOUT, World, commit, run, take_seat, yes};
 
 async fn run_sql(world: &World, sql: &str) {

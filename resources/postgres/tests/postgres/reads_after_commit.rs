@@ -5,7 +5,7 @@ use unanimo_participant::ParticipantOptions;
 use unanimo_postgres::{Postgres, PostgresOptions};
 
 use crate::cluster::Shop;
-use crate::reader::{SLOW_SYNC, read_after_each_commit};
+use crate::per_database::reader::{SLOW_SYNC, read_after_each_commit};
 use crate::support::{Plan, Plans, Script, TIMEOUT, World, run};
 
 async fn connect(world: &World, participant: &ParticipantOptions) -> Postgres {

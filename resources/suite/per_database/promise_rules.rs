@@ -1,5 +1,4 @@
-//! A promise that an administrator rolls back, and wrappers that forward too little. The tests of MariaDB
-//! share this file.
+//! A promise that an administrator rolls back, and wrappers that forward too little.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use unanimo_participant::{
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage};
 
-use crate::binding_rules::start;
+use super::binding_rules::start;
 use crate::cluster::Shop;
 use crate::support::{TIMEOUT, World};
 

@@ -1,4 +1,4 @@
-//! Initiators that read right after their commits, for the tests of every database.
+//! Initiators that read right after their commits.
 
 use std::time::{Duration, Instant};
 

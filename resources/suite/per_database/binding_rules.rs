@@ -1,5 +1,4 @@
-//! Starts of a service with a data folder on the right and on wrong databases. The tests of MariaDB share
-//! this file.
+//! Starts of a service with a data folder on the right and on wrong databases.
 
 use std::time::Duration;
 

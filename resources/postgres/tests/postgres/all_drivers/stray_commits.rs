@@ -11,7 +11,7 @@ use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
 
 #[allow(dead_code, reason = "operations are scripts, which need only the statements")]
-#[path = "../../../sql/tests/sql/mistakes.rs"]
+#[path = "../../../../sql/tests/sql/mistakes.rs"]
 mod mistakes;
 
 const SELL: &str = "insert into sold values ('lamp')";
