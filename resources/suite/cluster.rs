@@ -2,53 +2,33 @@
 
 use std::time::Duration;
 
-use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use unanimo_client::{Client, Decision, Operation, SubmitError};
-use unanimo_coordinator::Config;
-use unanimo_harness::{NodeConfig, PortBlock, Processes};
+use unanimo_harness::{InProcessCluster, retry_until_ok, wait_until};
 use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager, Statistics};
 
 use crate::dialect::connect_reserving;
 use crate::support::TIMEOUT;
 
 /// A cluster of one coordinator.
-pub(crate) struct Shop {
-    folder: TempDir,
-    ports: PortBlock,
-}
+pub(crate) struct Shop(InProcessCluster);
 
 impl Shop {
     pub(crate) async fn start() -> Self {
-        let shop = Self {
-            folder: tempfile::tempdir().unwrap(),
-            ports: PortBlock::claim().unwrap(),
-        };
-        let (folder, address) = (shop.folder.path(), shop.ports.address(0));
-        let processes = Processes::<&str>::new(folder);
-        let config = NodeConfig {
-            cluster: "shop",
-            node: 1,
-            listen: &address,
-            data: &folder.join("coordinator"),
-            peers: vec![(1, address.clone())],
-            // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a
-            // server with a stalled disk.
-            settings: "limits = { voting_timeout_ms = 600000, longest_voting_timeout_ms = 600000 }"
-                .parse()
-                .unwrap(),
-        };
-        let config = Config::load(&processes.write_config("coordinator", config).unwrap()).unwrap();
-        tokio::spawn(unanimo_coordinator::run(config, std::future::pending()));
-        shop
+        // Long timeouts, because votes may wait for many other steps of a test, or for the restart of a
+        // server with a stalled disk.
+        let settings = "limits = { voting_timeout_ms = 600000, longest_voting_timeout_ms = 600000 }";
+        Self(InProcessCluster::start("shop", 1, settings))
     }
 
+    /// Options for a process with a data folder. Processes with different numbers as `port` have different
+    /// addresses.
     pub(crate) fn options(&self, name: &str, port: u16) -> ParticipantOptions {
-        let (cluster, data) = ("shop".parse().unwrap(), self.folder.path().join(name));
-        let (name, address) = (name.parse().unwrap(), self.ports.address(port));
-        let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
+        let (cluster, data) = ("shop".parse().unwrap(), self.0.folder().join(name));
+        let (name, address) = (name.parse().unwrap(), self.0.spare_address(port));
+        let mut options = ParticipantOptions::new(cluster, name, address, self.0.addresses(), data);
         // A short maximum backoff, because marks are deleted only after thirty times this duration.
         options.retry_pause_max = Duration::from_millis(10);
         options
@@ -71,14 +51,12 @@ impl Shop {
         let participant = Participant::start(options, manager).await.unwrap();
         let serving = participant.clone();
         tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
-        while !participant.statistics().registered {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait_until("the registration", async || participant.statistics().registered).await;
         participant
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::connect("shop".parse().unwrap(), [self.ports.address(0)]).unwrap()
+        Client::connect("shop".parse().unwrap(), self.0.addresses()).unwrap()
     }
 }
 
@@ -109,7 +87,7 @@ impl Process {
             .build()
             .unwrap();
         let starting = runtime.spawn(async move {
-            let listener = listen(&options.address).await;
+            let listener = listen(options.address.clone()).await;
             let participant = Participant::start(options, manager.await).await.unwrap();
             let serving = participant.clone();
             tokio::spawn(async move { serving.serve(listener, std::future::pending()).await });
@@ -123,16 +101,12 @@ impl Process {
         self.wait_until(|statistics| statistics.registered).await;
     }
 
-    pub(crate) async fn wait_until(&self, holds: fn(&Statistics) -> bool) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while !holds(&self.participant.statistics()) {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "timed out: {:?}",
-                self.participant.statistics()
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+    pub(crate) async fn wait_until(&self, condition: fn(&Statistics) -> bool) {
+        retry_until_ok("the expected statistics", async || {
+            let statistics = self.participant.statistics();
+            condition(&statistics).then_some(()).ok_or(statistics)
+        })
+        .await;
     }
 
     /// Runs a future in this process.
@@ -147,15 +121,8 @@ impl Process {
 }
 
 /// Binds an address that a killed process may still be releasing.
-async fn listen(address: &str) -> TcpListener {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        match TcpListener::bind(address).await {
-            Ok(listener) => return listener,
-            Err(error) => assert!(tokio::time::Instant::now() < deadline, "{error}"),
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+async fn listen(address: String) -> TcpListener {
+    retry_until_ok("a free address", move || TcpListener::bind(address.clone())).await
 }
 
 /// Submits a transaction in a background task.

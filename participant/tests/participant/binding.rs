@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
+use unanimo_harness::wait_until;
 use unanimo_participant::{Binding, BindingTable, Participant, ResourceError, TransactionId};
 use unanimo_proto::ErrorReason;
 
-use crate::support::{Call, FakeCoordinator, World, eventually, transaction};
+use crate::support::{Call, FakeCoordinator, World, transaction};
 
 #[derive(Default)]
 struct BindingRow {
@@ -85,7 +86,7 @@ async fn a_folder_keeps_its_database_after_a_power_loss_at_any_step_of_binding()
             // An early power loss fails the recovery.
             let _ = participant.recover().await;
             let is_registered = || participant.statistics().registered;
-            eventually("registered or stopped", || {
+            wait_until("registered or stopped", async || {
                 is_registered() || participant.stopped().now_or_never().is_some()
             })
             .await;
@@ -112,7 +113,7 @@ async fn a_copy_of_the_database_from_before_the_last_commit_is_refused_after_a_s
     // A hung call uses up the shutdown's other timeouts.
     world.recorder.hold(Call::Prepare);
     tokio::spawn(async move { peer.prepare(transaction(2), "yes").await });
-    eventually("preparing", || world.recorder.is_running(transaction(2))).await;
+    wait_until("preparing", async || world.recorder.is_running(transaction(2))).await;
     participant.shutdown().await;
     row.set(copy);
     assert_refused(&world, "older than the data folder").await;
@@ -127,7 +128,7 @@ async fn a_running_participant_stops_after_its_database_is_restored() {
     let copy = row.get();
     peer.yes(transaction(1)).await;
     peer.commit(transaction(1)).await.unwrap();
-    eventually("advanced", || row.get() != copy).await;
+    wait_until("advanced", async || row.get() != copy).await;
     row.set(copy);
     peer.yes(transaction(2)).await;
     // The stop may overtake the acknowledgement.

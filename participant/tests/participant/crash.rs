@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use unanimo_core::table::Witness;
 use unanimo_core::{TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_participant::Participant;
 
 use crate::support::{Call, FakeCoordinator, Peer, World, transaction};
@@ -132,7 +133,7 @@ pub(crate) fn in_a_process<T>(process: impl Future<Output = T>) -> T {
 /// None if the power failed before the participant had registered.
 async fn start(world: &World) -> Option<Participant> {
     let participant = world.try_start(world.options()).await.ok()?;
-    let registered = crate::support::eventually("registered", || participant.statistics().registered);
+    let registered = wait_until("registered", async || participant.statistics().registered);
     tokio::select! {
         () = registered => Some(participant),
         _ = participant.stopped() => None,

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use unanimo_harness::wait_until;
 
-use crate::support::{Call, World, eventually, transaction};
+use crate::support::{Call, World, transaction};
 
 #[tokio::test]
 async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
@@ -21,7 +22,7 @@ async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
     }
     peer.abort(aborted).await.unwrap();
     peer.commit(committed).await.unwrap();
-    eventually("forgotten", || recorder.is_forgotten(committed)).await;
+    wait_until("forgotten", async || recorder.is_forgotten(committed)).await;
     assert!(!recorder.is_forgotten(aborted) && !recorder.is_forgotten(prepared));
     // A duplicate Commit does not reach the resource manager.
     peer.commit(committed).await.unwrap();
@@ -30,7 +31,10 @@ async fn committed_transactions_are_forgotten_once_no_call_can_follow() {
     let (_participant, peer) = world.start_with(options).await;
     peer.commit(committed).await.unwrap();
     peer.commit(prepared).await.unwrap();
-    eventually("forgotten after a restart", || recorder.is_forgotten(prepared)).await;
+    wait_until("forgotten after a restart", async || {
+        recorder.is_forgotten(prepared)
+    })
+    .await;
     assert_eq!(recorder.violations(), [] as [&str; 0]);
 }
 
@@ -47,6 +51,6 @@ async fn all_concurrent_commits_are_forgotten() {
         tx
     };
     for tx in join_all((1..=500).map(transaction).map(commit)).await {
-        eventually("forgotten", || world.recorder.is_forgotten(tx)).await;
+        wait_until("forgotten", async || world.recorder.is_forgotten(tx)).await;
     }
 }

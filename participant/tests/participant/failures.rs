@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::time::timeout;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::{DiskExecutor, Participant, Parts, StopReason};
-use unanimo_proto::{Context, ErrorReason};
-use unanimo_proto::{ParticipantCall, ParticipantMessage};
+use unanimo_proto::{Context, ErrorReason, ParticipantCall, ParticipantMessage};
 use unanimo_table::{Batch, Entry, MemoryTable, Table, TableError};
 use unanimo_transport::Clock as _;
 
-use crate::support::{Call, FakeCoordinator, Peer, World, eventually, reason, transaction};
+use crate::support::{Call, FakeCoordinator, Peer, World, advance_until, reason, transaction};
 
 #[tokio::test]
 async fn a_panic_or_an_error_in_prepare_is_a_no_and_does_not_affect_others() {
@@ -160,7 +160,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
     let participant = Participant::start_with(options, parts, world.recorder.clone())
         .await
         .unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     // Pausing the clock stalls the disk: its writes wait on a timer, and a paused clock does not advance
     // while any task is ready.
@@ -186,7 +186,7 @@ async fn a_slow_disk_refuses_new_branches_and_does_not_stop_the_participant() {
     assert_eq!(participant.statistics().overloads, 1);
     // Once every task waits, the clock advances, and the journal's queue has capacity again.
     let before = world.disk.syncs();
-    eventually("written", || world.disk.syncs() > before).await;
+    advance_until("written", || world.disk.syncs() > before).await;
     peer.yes(transaction(201)).await;
 }
 
@@ -307,7 +307,7 @@ async fn a_branch_table_that_panics_stops_the_participant() {
     let participant = Participant::start_with(world.options(), parts, world.recorder.clone())
         .await
         .unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
@@ -336,7 +336,7 @@ async fn a_shutdown_lets_running_calls_finish_and_answers_waiting_callers() {
         let peer = peer.clone();
         async move { peer.commit(committing).await }
     });
-    eventually("both calls run", || {
+    wait_until("both calls run", async || {
         world.recorder.count(Call::Prepare, voting) == 1
             && world.recorder.count(Call::Commit, committing) == 1
     })
@@ -384,7 +384,7 @@ async fn a_branch_in_doubt_does_not_use_up_the_timeout_of_running_calls() {
         let peer = peer.clone();
         async move { peer.commit(committing).await }
     });
-    eventually("called", || world.recorder.is_running(committing)).await;
+    wait_until("called", async || world.recorder.is_running(committing)).await;
     // With a paused clock a busy machine cannot use up the timeout.
     tokio::time::pause();
     let stopping = tokio::spawn({
@@ -410,7 +410,7 @@ async fn a_shutdown_times_out_on_a_hung_resource_manager() {
         let peer = peer.clone();
         async move { peer.commit(transaction(1)).await }
     });
-    eventually("called", || {
+    wait_until("called", async || {
         world.recorder.count(Call::Commit, transaction(1)) == 1
     })
     .await;
@@ -574,9 +574,9 @@ async fn a_participant_stops_when_all_coordinators_are_foreign_but_not_for_one()
         let participant = world.try_start(options).await.unwrap();
         let all_asked = || coordinators.iter().all(|node| !node.registrations().is_empty());
         if foreign_nodes == 1 {
-            eventually("both nodes were called", all_asked).await;
+            wait_until("both nodes were called", async || all_asked()).await;
             other.refuse_registration(None);
-            eventually("registered", || participant.statistics().registered).await;
+            wait_until("registered", async || participant.statistics().registered).await;
         } else {
             let stopped = participant.stopped().await;
             assert!(matches!(stopped, StopReason::Refused { .. }), "{stopped}");
@@ -592,9 +592,9 @@ async fn a_refused_first_registration_is_retried() {
     let coordinator = &world.coordinator;
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     let participant = world.try_start(world.options()).await.unwrap();
-    eventually("another attempt", || coordinator.registrations().len() > 1).await;
+    wait_until("another attempt", async || coordinator.registrations().len() > 1).await;
     coordinator.refuse_registration(None);
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
 }
 
 #[tokio::test]
@@ -620,9 +620,9 @@ async fn a_foreign_coordinator_does_not_stop_the_participant_while_the_others_ha
         .map(|node| node.address.clone())
         .into();
     let participant = world.try_start(options).await.unwrap();
-    eventually("retries", || foreign.registrations().len() > 3).await;
+    wait_until("retries", async || foreign.registrations().len() > 3).await;
     world.coordinator.refuse_registration(None);
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
 }
 
 #[tokio::test]
@@ -633,7 +633,10 @@ async fn an_unspecified_address_is_registered_again_in_a_cluster_without_an_iden
     options.retry_pause_max = Duration::from_millis(1);
     let (_participant, _) = world.start_with(options).await;
     let before = world.coordinator.registrations().len();
-    eventually("a renewal", || world.coordinator.registrations().len() > before).await;
+    wait_until("a renewal", async || {
+        world.coordinator.registrations().len() > before
+    })
+    .await;
 }
 
 /// Without the cancellation the abort would continue during the next generation, and could affect a branch
@@ -644,9 +647,12 @@ async fn a_stopped_participant_cancels_aborts_of_unpromised_transactions() {
     world.recorder.list_as_prepared(transaction(1));
     world.recorder.hold(Call::Abort);
     let participant = world.try_start(world.options()).await.unwrap();
-    eventually("the abort runs", || world.recorder.is_running(transaction(1))).await;
+    wait_until("the abort runs", async || {
+        world.recorder.is_running(transaction(1))
+    })
+    .await;
     participant.shutdown().await;
-    eventually("the abort is cancelled", || {
+    wait_until("the abort is cancelled", async || {
         !world.recorder.is_running(transaction(1))
     })
     .await;
@@ -676,7 +682,7 @@ async fn records_of_unregistered_generations_do_not_make_an_old_copy_look_comple
             assert_eq!(reason(&result.unwrap_err()), Some(ErrorReason::Recovering));
             assert_eq!(world.recorder.applied(transaction(1)), 1);
         }
-        eventually("an attempt to register", || {
+        wait_until("an attempt to register", async || {
             world.coordinator.registrations().len() > attempts
         })
         .await;
@@ -697,7 +703,7 @@ async fn registration_is_retried_with_the_journal_position() {
 
     world.coordinator.refuse_registration(Some(ErrorReason::NoLeader));
     let participant: Participant = world.try_start(world.options()).await.unwrap();
-    eventually("a second attempt", || {
+    wait_until("a second attempt", async || {
         world.coordinator.registrations().len() >= 3
     })
     .await;
@@ -709,7 +715,7 @@ async fn registration_is_retried_with_the_journal_position() {
     assert_eq!(reason(&unconfirmed), Some(ErrorReason::Recovering));
     assert_eq!(world.recorder.applied(transaction(1)), 1);
     world.coordinator.refuse_registration(None);
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     peer.yes(transaction(2)).await;
     let last = world.coordinator.registrations().pop().unwrap();
     assert_eq!(last.generation, participant.generation().0);

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::support::{Call, FakeCoordinator, Peer, World, eventually, reason, transaction};
 use tonic::Status;
 use unanimo_core::{Timestamp, TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_journal::Disk;
 use unanimo_participant::{Participant, ParticipantOptions, StartError};
 use unanimo_proto::ErrorReason;
 use unanimo_table::{MemoryTable, Table};
 use unanimo_transport::Clock as _;
+
+use crate::support::{Call, FakeCoordinator, Peer, World, reason, transaction};
 
 fn options(world: &World) -> ParticipantOptions {
     let mut options = world.options();
@@ -66,7 +68,10 @@ async fn closed_transactions_are_forgotten_and_refused_after_a_restart() {
     peer.abort(aborted).await.unwrap();
     peer.commit(kept).await.unwrap();
     send_watermark(&peer, 100).await.unwrap();
-    eventually("forgotten", || list_stored_branches(&world) == [kept].into()).await;
+    wait_until("forgotten", async || {
+        list_stored_branches(&world) == [kept].into()
+    })
+    .await;
     send_watermark(&peer, 1).await.unwrap();
     participant.shutdown().await;
     world.crash(0);
@@ -112,7 +117,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
     let all = segments(&world);
     send_watermark(&peer, 2150).await.unwrap();
     let left = all - 5;
-    eventually("the beginning is released", || segments(&world) < left).await;
+    wait_until("the beginning is released", async || segments(&world) < left).await;
     let before_promise = segments(&world);
     let first = participant.generation();
     participant.shutdown().await;
@@ -128,7 +133,7 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
         peer.no(transaction(2199), "yes").await,
         "the transaction is aborted"
     );
-    eventually("closed branches are dropped again", || {
+    wait_until("closed branches are dropped again", async || {
         list_stored_branches(&world) == (2150..2200).map(transaction).collect()
     })
     .await;
@@ -138,7 +143,10 @@ async fn the_journal_releases_closed_branches_but_never_a_promise() {
     assert!(generation > first, "{generation} after {first}");
     peer.commit(transaction(100)).await.unwrap();
     send_watermark(&peer, 2151).await.unwrap();
-    eventually("the promise is released", || segments(&world) < before_promise).await;
+    wait_until("the promise is released", async || {
+        segments(&world) < before_promise
+    })
+    .await;
     let positions = |world: &World| {
         let registrations = world.coordinator.registrations();
         registrations
@@ -163,9 +171,12 @@ async fn a_forgotten_transaction_that_the_resource_manager_holds_is_not_rolled_b
     let (participant, peer) = world.start_with(options(&world)).await;
     let (done, tombstone) = (transaction(1), transaction(300));
     promise_and_commit(&peer, 1).await.unwrap();
-    eventually("remembered", || list_stored_branches(&world) == [done].into()).await;
+    wait_until("remembered", async || {
+        list_stored_branches(&world) == [done].into()
+    })
+    .await;
     send_watermark(&peer, 100).await.unwrap();
-    eventually("forgotten", || list_stored_branches(&world).is_empty()).await;
+    wait_until("forgotten", async || list_stored_branches(&world).is_empty()).await;
     peer.abort(tombstone).await.unwrap();
     participant.shutdown().await;
     world.crash(0);
@@ -231,7 +242,7 @@ async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
         .await
         .ok()?;
     tokio::select! {
-        () = eventually("registered", || participant.statistics().registered) => {}
+        () = wait_until("registered", async || participant.statistics().registered) => {}
         _ = participant.stopped() => return None,
     }
     let peer = Peer::new(&participant);
@@ -252,7 +263,7 @@ async fn run_process(world: &World, history: &mut SentAnswers) -> Option<()> {
                     .all(|tx| *tx >= transaction(n - 1))
             };
             tokio::select! {
-                () = eventually("forgotten", kept) => history.forgot = true,
+                () = wait_until("forgotten", async || kept()) => history.forgot = true,
                 _ = participant.stopped() => return None,
             }
         }

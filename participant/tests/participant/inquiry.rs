@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+
 use unanimo_core::participant::MAX_INQUIRIES;
+use unanimo_harness::wait_until;
 use unanimo_proto::encode_names;
 
-use crate::support::{Call, World, eventually, transaction};
+use crate::support::{Call, World, transaction};
 
 #[tokio::test]
 async fn a_branch_in_doubt_inquires_and_acts_on_the_answer() {
@@ -17,7 +19,7 @@ async fn a_branch_in_doubt_inquires_and_acts_on_the_answer() {
     for tx in [committed, aborted, undecided] {
         peer.yes(tx).await;
     }
-    eventually("two inquiries for each branch", || {
+    wait_until("two inquiries for each branch", async || {
         let mut asked: BTreeMap<String, usize> = BTreeMap::new();
         for inquiry in world
             .coordinator
@@ -40,11 +42,11 @@ async fn a_branch_in_doubt_inquires_and_acts_on_the_answer() {
 
     world.coordinator.commit(committed);
     world.coordinator.abort(aborted);
-    eventually("one branch is in doubt", || {
+    wait_until("one branch is in doubt", async || {
         participant.statistics().in_doubt == 1
     })
     .await;
-    eventually("done", || world.recorder.holds() == [undecided]).await;
+    wait_until("done", async || world.recorder.holds() == [undecided]).await;
     assert_eq!(world.recorder.applied(committed), 1);
     assert_eq!(world.recorder.applied(aborted), 0);
     // A late decision from a coordinator agrees with the answer.
@@ -66,7 +68,10 @@ async fn inquiries_of_a_thousand_branches_in_doubt_are_batched() {
     let started = Instant::now();
     // After a restart branches inquire immediately, and not after `inquiry_after`, which is an hour here.
     let (participant, _peer) = world.start().await;
-    eventually("all are committed", || participant.statistics().committed == 1000).await;
+    wait_until("all are committed", async || {
+        participant.statistics().committed == 1000
+    })
+    .await;
     let calls = world.coordinator.inquiries();
     // Four calls are needed. A slow machine adds retries, each after a timeout of one second.
     let most = 8 + started.elapsed().as_secs();
@@ -93,7 +98,7 @@ async fn no_call_has_more_inquiries_than_the_limit() {
     let mut options = world.options();
     options.inquiry_batch = usize::MAX;
     let (participant, _peer) = world.start_with(options).await;
-    eventually("all are committed", || {
+    wait_until("all are committed", async || {
         participant.statistics().committed == MAX_INQUIRIES as u64 + 1
     })
     .await;
@@ -115,7 +120,10 @@ async fn an_outage_costs_one_call_at_a_time_however_many_branches_are_in_doubt()
     world.coordinator.fail_inquiries(FAILURES);
     let started = Instant::now();
     let (participant, _peer) = world.start().await;
-    eventually("all are committed", || participant.statistics().committed == 1000).await;
+    wait_until("all are committed", async || {
+        participant.statistics().committed == 1000
+    })
+    .await;
     // During the outage each round sends only its first batch. After the outage, four calls fetch the
     // decisions. Each call that times out takes a second.
     let calls = world.coordinator.inquiries().len() as u64;
@@ -139,7 +147,7 @@ async fn inquiries_are_retried_until_there_is_a_leader() {
     world.coordinator.fail_inquiries(5);
     peer.yes(transaction(1)).await;
     world.coordinator.commit(transaction(1));
-    eventually("committed", || participant.statistics().committed == 1).await;
+    wait_until("committed", async || participant.statistics().committed == 1).await;
     assert!(world.coordinator.inquiries().len() >= 6);
     assert_eq!(world.recorder.count(Call::Commit, transaction(1)), 1);
 }
@@ -159,7 +167,7 @@ async fn a_batch_that_is_always_refused_does_not_starve_the_others() {
     for n in 1..=4 {
         peer.yes(transaction(n)).await;
     }
-    eventually("the other branches are committed", || {
+    wait_until("the other branches are committed", async || {
         participant.statistics().committed == 3
     })
     .await;
@@ -180,11 +188,11 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
         world.coordinator.commit(transaction(n));
         peer.yes(transaction(n)).await;
     }
-    eventually("the other branches are committed", || {
+    wait_until("the other branches are committed", async || {
         participant.statistics().committed == 3
     })
     .await;
-    eventually("another inquiry", || {
+    wait_until("another inquiry", async || {
         participant.statistics().inquiries_refused >= 4
     })
     .await;
@@ -196,7 +204,7 @@ async fn a_refused_inquiry_backs_off_without_slowing_others() {
     );
     assert_eq!(world.recorder.holds(), [refused]);
     world.coordinator.refuse_to_answer_about(None);
-    eventually("the last branch is committed", || {
+    wait_until("the last branch is committed", async || {
         participant.statistics().committed == 4
     })
     .await;
@@ -216,7 +224,7 @@ async fn an_abort_during_the_commit_is_counted_as_a_violation_and_changes_nothin
         let peer = peer.clone();
         async move { peer.commit(tx).await }
     });
-    eventually("committing", || world.recorder.count(Call::Commit, tx) == 1).await;
+    wait_until("committing", async || world.recorder.count(Call::Commit, tx) == 1).await;
     assert!(peer.abort(tx).await.is_err());
     world.recorder.release(Call::Commit);
     committing.await.unwrap().unwrap();

@@ -10,12 +10,13 @@ use unanimo_client::{
     Client, ClientOptions, CommitError, Decision, Doom, InteractiveTransaction, TransactionLayer,
 };
 use unanimo_core::Vote;
+use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
 use unanimo_proto::{BRANCH_KEY, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY};
 use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::join::{commit, vote};
-use crate::support::{Call, World, eventually, reason, transaction};
+use crate::support::{Call, World, reason, transaction};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -95,7 +96,7 @@ async fn a_reply_reports_the_joined_branch() {
     call(later.layer(), &participant, "yes").await;
     let aborted = later.transaction().to_string();
     drop(later);
-    eventually("the later abort", || !world.coordinator.aborts().is_empty()).await;
+    wait_until("the later abort", async || !world.coordinator.aborts().is_empty()).await;
     assert_eq!(world.coordinator.aborts()[0].transaction, aborted);
 }
 
@@ -137,7 +138,7 @@ async fn a_refused_operation_dooms_the_transaction_and_releases_every_hold() {
     let error = tx.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Doomed { .. }) && error.is_definite());
     assert_eq!(world.coordinator.commits(), []);
-    eventually("the abort in the background", || {
+    wait_until("the abort in the background", async || {
         world
             .coordinator
             .aborts()
@@ -145,7 +146,10 @@ async fn a_refused_operation_dooms_the_transaction_and_releases_every_hold() {
             .any(|abort| abort.participants == ["stock"])
     })
     .await;
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -155,7 +159,7 @@ async fn a_dropped_transaction_is_aborted_unless_it_was_committed() {
     let tx = begin(&world).await;
     call(tx.layer(), &participant, "yes").await;
     drop(tx);
-    eventually("the abort", || world.coordinator.aborts().len() == 1).await;
+    wait_until("the abort", async || world.coordinator.aborts().len() == 1).await;
     let tx = begin(&world).await;
     let layer = tx.layer();
     call(tx.layer(), &participant, "yes").await;
@@ -202,7 +206,10 @@ async fn a_participant_with_a_shorter_hold_time_reports_it() {
     let tx = begin(&world).await;
     let response = call(tx.layer(), &participant, "yes").await;
     assert_eq!(response.headers()[HOLD_KEY], "500");
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
     let error = tx.commit(TIMEOUT).await.unwrap_err();
     assert!(matches!(error, CommitError::Doomed { .. }), "{error}");
     let text = error.to_string();

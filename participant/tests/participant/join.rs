@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use unanimo_core::{RequestHash, TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_journal::Disk as _;
 use unanimo_participant::{BadContext, Bytes, Context, JoinError, Participant, StopReason};
 use unanimo_proto::{ErrorReason, PrepareMessage, v1};
 use unanimo_transport::Clock as _;
 
-use crate::support::{Call, Peer, World, eventually, reason, transaction};
+use crate::support::{Call, Peer, World, advance_until, reason, transaction};
 
 fn context(world: &World, transaction: TransactionId, remaining: Duration) -> Context {
     Context {
@@ -88,7 +89,10 @@ async fn an_abort_and_a_refusal_release_every_hold() {
         matches!(&error, JoinError::Refused { reason } if reason == "seat"),
         "{error}"
     );
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
     for tx in [aborted, refused] {
         assert!(join(&world, &participant, tx, "yes").await.is_err());
         assert!(matches!(vote(&peer, tx).await, Vote::No { .. }));
@@ -121,16 +125,16 @@ async fn joined_work_is_aborted_at_its_deadline() {
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(world.recorder.count(Call::Abort, slow), 0);
     world.recorder.release(Call::Prepare);
-    eventually("the short branches release their holds", || {
+    advance_until("the short branches release their holds", || {
         world.recorder.holds() == [long]
     })
     .await;
-    eventually("both short branches expire", || {
+    advance_until("both short branches expire", || {
         participant.statistics().joins_expired == 2
     })
     .await;
     tokio::time::sleep(Duration::from_secs(25)).await;
-    eventually("the long branch releases its holds", || {
+    advance_until("the long branch releases its holds", || {
         world.recorder.holds().is_empty()
     })
     .await;
@@ -188,7 +192,7 @@ async fn a_branch_with_an_operation_in_flight_votes_no() {
     world.recorder.hold(Call::Extend);
     let (task_world, task_participant) = (world.clone(), participant.clone());
     let joining = tokio::spawn(async move { join(&task_world, &task_participant, tx, "yes").await });
-    eventually("the resource manager runs extend", || {
+    wait_until("the resource manager runs extend", async || {
         world.recorder.count(Call::Extend, tx) == 1
     })
     .await;
@@ -200,7 +204,10 @@ async fn a_branch_with_an_operation_in_flight_votes_no() {
     assert!(matches!(vote(&peer, tx).await, Vote::No { .. }));
     assert!(matches!(joining.await.unwrap(), Err(JoinError::Refused { .. })));
     world.recorder.release(Call::Extend);
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
     assert_eq!(world.recorder.violations(), [] as [&str; 0]);
 }
 
@@ -340,7 +347,7 @@ async fn work_joined_in_a_runtime_that_has_ended_is_aborted_at_its_deadline() {
     assert_eq!(world.recorder.holds(), [transaction(1)]);
     tokio::time::pause();
     tokio::time::sleep(Duration::from_secs(3600)).await;
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    advance_until("the holds are released", || world.recorder.holds().is_empty()).await;
 }
 
 #[tokio::test]
@@ -427,7 +434,7 @@ async fn an_oversized_redo_releases_the_holds_of_the_last_operation_too() {
         .await
         .unwrap_err();
     assert!(error.to_string().contains("redo has"), "{error}");
-    eventually("the participant releases the branch", || {
+    wait_until("the participant releases the branch", async || {
         participant.statistics().in_flight == 0
     })
     .await;

@@ -2,21 +2,14 @@
 //! its records on simulated disks.
 #![allow(clippy::unwrap_used)]
 
-#[allow(dead_code)]
-#[path = "../../../internal/transport/tests/transport/authority.rs"]
-mod authority;
 mod binding;
 mod crash;
 mod ended;
 mod failures;
 mod forgetting;
-#[path = "../../../coordinator/tests/coordinator/idle_client.rs"]
-mod idle_client;
 mod inquiry;
 mod interactive;
 mod join;
-#[path = "../../../coordinator/tests/coordinator/load_balancer.rs"]
-mod load_balancer;
 mod log_limits;
 mod messages;
 mod metrics;

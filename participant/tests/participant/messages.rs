@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use crate::support::{Call, Peer, World, eventually, reason, transaction};
 use tonic::Code;
 use unanimo_core::{PromiseState, RequestHash, Vote};
+use unanimo_harness::wait_until;
 use unanimo_proto::v1::PrepareRequest;
 use unanimo_proto::{ErrorReason, ParticipantCall, ParticipantMessage, encode_names, retry_after};
+
+use crate::support::{Call, Peer, World, reason, transaction};
 
 #[tokio::test]
 async fn prepare_and_commit_are_idempotent() {
@@ -146,10 +148,10 @@ async fn all_waiting_callers_get_a_read_only_vote_although_the_clock_jumped_past
             tokio::spawn(async move { peer.prepare(tx, "read").await.unwrap().vote })
         })
         .collect();
-    eventually("a duplicate", || participant.statistics().duplicates == 1).await;
+    wait_until("a duplicate", async || participant.statistics().duplicates == 1).await;
     world.clock.advance(Duration::from_secs(24 * 60 * 60));
     world.recorder.release(Call::Prepare);
-    eventually("both have a reply", || {
+    wait_until("both have a reply", async || {
         callers.iter().all(|caller| caller.is_finished())
     })
     .await;
@@ -250,7 +252,10 @@ async fn concurrent_prepares_get_the_same_vote() {
             tokio::spawn(async move { peer.yes(tx).await })
         })
         .collect();
-    eventually("two duplicates", || participant.statistics().duplicates == 2).await;
+    wait_until("two duplicates", async || {
+        participant.statistics().duplicates == 2
+    })
+    .await;
     world.recorder.release(Call::Prepare);
     for caller in callers {
         caller.await.unwrap();
@@ -269,7 +274,7 @@ async fn an_abort_answers_a_running_prepare_and_is_acknowledged_when_the_holds_a
         let peer = peer.clone();
         async move { peer.no(tx, "yes").await }
     });
-    eventually("preparing", || participant.statistics().in_flight == 1).await;
+    wait_until("preparing", async || participant.statistics().in_flight == 1).await;
     let aborting = tokio::spawn({
         let peer = peer.clone();
         async move { peer.abort(tx).await }
@@ -300,11 +305,11 @@ async fn a_caller_that_disconnects_cancels_nothing() {
                 _ => peer.commit(tx).await.unwrap(),
             }
         });
-        eventually("called", || world.recorder.count(call, tx) == 1).await;
+        wait_until("called", async || world.recorder.count(call, tx) == 1).await;
         caller.abort();
         assert!(caller.await.unwrap_err().is_cancelled());
         world.recorder.release(call);
-        eventually("the call has taken effect", || {
+        wait_until("the call has taken effect", async || {
             let statistics = participant.statistics();
             match call {
                 Call::Prepare => statistics.in_doubt == 1,
@@ -354,7 +359,7 @@ async fn callers_on_a_stream_get_errors_for_a_slow_vote_and_for_a_stopping_parti
     assert_eq!((slow.code(), reason(&slow)), (Code::Unavailable, None));
     let waiting_call = ask(transaction(2), Duration::from_secs(60));
     let shutdown = async {
-        eventually("asked", || {
+        wait_until("asked", async || {
             world.recorder.count(Call::Prepare, transaction(2)) == 1
         })
         .await;
@@ -374,11 +379,14 @@ async fn a_vote_after_the_deadline_is_no_and_releases_the_holds() {
         let peer = peer.clone();
         async move { peer.no(tx, "yes").await }
     });
-    eventually("preparing", || world.recorder.count(Call::Prepare, tx) == 1).await;
+    wait_until("preparing", async || world.recorder.count(Call::Prepare, tx) == 1).await;
     world.clock.advance(Duration::from_secs(61));
     world.recorder.release(Call::Prepare);
     assert!(caller.await.unwrap().contains("deadline"));
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -499,14 +507,17 @@ async fn callers_that_wait_for_one_branch_are_bounded() {
             tokio::spawn(async move { peer.yes(tx).await })
         })
         .collect();
-    eventually("one duplicate", || participant.statistics().duplicates == 1).await;
+    wait_until("one duplicate", async || participant.statistics().duplicates == 1).await;
     let status = peer.prepare(tx, "yes").await.unwrap_err();
     assert_eq!(reason(&status), Some(ErrorReason::Overloaded));
     // A caller that disconnects frees its waiter slot.
     callers[0].abort();
-    eventually("the caller is cancelled", || callers[0].is_finished()).await;
+    wait_until("the caller is cancelled", async || callers[0].is_finished()).await;
     let caller = tokio::spawn(async move { peer.yes(tx).await });
-    eventually("another duplicate", || participant.statistics().duplicates == 2).await;
+    wait_until("another duplicate", async || {
+        participant.statistics().duplicates == 2
+    })
+    .await;
     world.recorder.release(Call::Prepare);
     caller.await.unwrap();
 }

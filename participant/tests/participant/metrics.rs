@@ -6,12 +6,13 @@ use http::Request;
 use tonic::Status;
 use tower::{Service as _, ServiceExt as _};
 use unanimo_core::{ClusterId, Vote};
+use unanimo_harness::{TestMetrics, once, wait_until};
 use unanimo_participant::{Bytes, Context, JoinError, Participant};
 use unanimo_proto::{CONTEXT_KEY, ErrorReason, ParticipantCall, ParticipantMessage, ParticipantReply};
 use unanimo_transport::Clock as _;
 
 use crate::interactive::{refused, service};
-use crate::support::{Peer, TestMetrics, World, eventually, once, reason, transaction};
+use crate::support::{Peer, World, reason, transaction};
 
 fn context(world: &World, remaining: Duration) -> Context {
     Context {
@@ -24,7 +25,7 @@ fn context(world: &World, remaining: Duration) -> Context {
 
 #[tokio::test]
 async fn a_commit_of_an_unprepared_branch_is_refused_and_counted() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
@@ -50,7 +51,7 @@ async fn a_commit_of_an_unprepared_branch_is_refused_and_counted() {
 
 #[tokio::test]
 async fn messages_of_another_cluster_or_for_another_participant_are_counted_by_call_and_reason() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let (participant, peer) = world.start().await;
     metrics.counter_deltas();
@@ -80,7 +81,7 @@ async fn messages_of_another_cluster_or_for_another_participant_are_counted_by_c
 
 #[tokio::test]
 async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let (_participant, peer) = world.start().await;
     let stream = peer.stream();
@@ -128,7 +129,7 @@ async fn calls_on_a_stream_are_answered_and_counted_like_unary_calls() {
 
 #[tokio::test]
 async fn invalid_contexts_are_counted_by_kind() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let (participant, _) = world.start().await;
     let good = context(&world, Duration::from_secs(5));
@@ -177,7 +178,7 @@ fn in_flight(participant: &Participant) -> usize {
 
 #[tokio::test]
 async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let (_participant, peer) = world.start().await;
     let (committed, aborted, waiting) = (transaction(1), transaction(2), transaction(3));
@@ -198,7 +199,7 @@ async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
     assert_eq!(times["in_doubt_seconds{decision=commit}"], [2.0]);
     assert_eq!(times["in_doubt_seconds{decision=abort}"], [5.0]);
     world.clock.advance(Duration::from_secs(7));
-    eventually("the gauges show the branch in doubt", || {
+    wait_until("the gauges show the branch in doubt", async || {
         let gauges = metrics.gauges();
         gauges["oldest_in_doubt_seconds{}"] == 12.0
             && (
@@ -210,7 +211,7 @@ async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
     .await;
     peer.commit(waiting).await.unwrap();
     assert_eq!(metrics.histograms()["in_doubt_seconds{decision=commit}"], [12.0]);
-    eventually("nothing is in doubt", || {
+    wait_until("nothing is in doubt", async || {
         let gauges = metrics.gauges();
         gauges["registered{}"] == 1.0
             && (gauges["oldest_in_doubt_seconds{}"], gauges["in_doubt{}"]) == (0.0, 0.0)
@@ -220,7 +221,7 @@ async fn times_in_doubt_are_exported_by_decision_with_a_gauge_of_the_oldest() {
 
 #[tokio::test]
 async fn inquiries_are_counted_in_calls_and_in_branches() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let world = World::new();
     let mut options = world.options();
     options.inquiry_after = Duration::from_millis(20);
@@ -229,7 +230,7 @@ async fn inquiries_are_counted_in_calls_and_in_branches() {
         world.coordinator.commit(transaction(n));
         peer.yes(transaction(n)).await;
     }
-    eventually("all branches have their decision", || {
+    wait_until("all branches have their decision", async || {
         participant.statistics().in_doubt == 0
     })
     .await;

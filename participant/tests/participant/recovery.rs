@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use unanimo_core::table::Witness;
 use unanimo_core::{ParticipantId, PromiseState, Record, Vote};
+use unanimo_harness::{Log, wait_until};
 use unanimo_journal::{Journal, Options, SimulatedDisk};
 use unanimo_participant::{
     Bytes, Durable, Participant, Preparation, ResourceError, ResourceManager, StartError, TransactionId,
@@ -15,7 +16,7 @@ use unanimo_proto::storage::encode_participant_record;
 use unanimo_proto::{ErrorReason, v1};
 use unanimo_table::{MemoryTable, Table as _};
 
-use crate::support::{Call, Log, Peer, Recorder, World, eventually, reason, transaction};
+use crate::support::{Call, Peer, Recorder, World, reason, transaction};
 
 #[tokio::test]
 async fn a_restart_keeps_promises_and_outcomes() {
@@ -90,7 +91,7 @@ impl ResourceManager for NonListingManager {
 
 #[tokio::test]
 async fn a_resource_manager_that_keeps_promises_without_listing_them_is_warned_once() {
-    let (log, _logging) = Log::start();
+    let log = Log::of_thread();
     for (lists, warnings) in [(true, 0), (false, 1)] {
         let world = World::new();
         let (options, parts, recorder) = (world.options(), world.parts(), world.recorder.clone());
@@ -99,15 +100,15 @@ async fn a_resource_manager_that_keeps_promises_without_listing_them_is_warned_o
             false => Participant::start_with(options, parts, NonListingManager(recorder)).await,
         };
         let participant = started.unwrap();
-        eventually("registered", || participant.statistics().registered).await;
+        wait_until("registered", async || participant.statistics().registered).await;
         let peer = Peer::new(&participant);
         // A Yes with a non-empty redo causes no warning, because the journal keeps that promise.
         peer.yes(transaction(1)).await;
-        assert_eq!(log.count("ResourceManager::prepared"), 0);
+        assert_eq!(log.count(&["ResourceManager::prepared"]), 0);
         for tx in [transaction(2), transaction(3)] {
             peer.prepare(tx, "kept").await.unwrap();
         }
-        assert_eq!(log.count("ResourceManager::prepared"), warnings);
+        assert_eq!(log.count(&["ResourceManager::prepared"]), warnings);
     }
 }
 
@@ -149,7 +150,7 @@ async fn nothing_is_answered_before_the_holds_are_restored() {
         let participant = participant.clone();
         async move { participant.recover().await }
     });
-    eventually("restoring", || {
+    wait_until("restoring", async || {
         world.recorder.count(Call::Restore, transaction(1)) == 1
     })
     .await;
@@ -164,7 +165,7 @@ async fn nothing_is_answered_before_the_holds_are_restored() {
     world.recorder.release(Call::Restore);
     recovering.await.unwrap().unwrap();
     // A second call of `recover` does nothing.
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     peer.yes(transaction(2)).await;
     let listings = world.recorder.listings();
     participant.recover().await.unwrap();
@@ -184,14 +185,14 @@ async fn a_recovery_continues_when_its_caller_is_cancelled() {
         too_early.is_pending(),
         "recovery ended before the holds were restored: {too_early:?}"
     );
-    eventually("restoring", || {
+    wait_until("restoring", async || {
         world.recorder.count(Call::Restore, transaction(1)) == 1
     })
     .await;
     world.recorder.release(Call::Restore);
     again.await.unwrap();
     assert_eq!(world.recorder.holds(), [transaction(1)]);
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     Peer::new(&participant).commit(transaction(1)).await.unwrap();
     assert_eq!(world.recorder.count(Call::Restore, transaction(1)), 1);
 }
@@ -245,7 +246,7 @@ async fn finished_branches_move_from_memory_to_the_table() {
     }
     // The table has one entry for each branch, and one for the journal position that it covers.
     let table = world.table.clone();
-    eventually("all remembered", || {
+    wait_until("all remembered", async || {
         table.scan(&[], None, 100).unwrap().len() == 41
     })
     .await;
@@ -264,7 +265,10 @@ async fn a_full_batch_of_tombstones_forces_a_sync() {
         peer.abort(transaction(n)).await.unwrap();
     }
     let table = world.table.clone();
-    eventually("remembered", || table.scan(&[], None, 1000).unwrap().len() == 257).await;
+    wait_until("remembered", async || {
+        table.scan(&[], None, 1000).unwrap().len() == 257
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -8,12 +8,13 @@ use tower::{Layer as _, Service as _, ServiceExt as _, service_fn};
 use unanimo_client::{Doom, InteractiveTransaction};
 use unanimo_core::Vote;
 use unanimo_core::table::Level;
+use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinError, JoinLayer, Participant};
 use unanimo_proto::{CALL_KEY, PrepareMessage, receipts_from_wire};
 
 use crate::interactive::{begin, call, service};
 use crate::join::{prepare, vote};
-use crate::support::{Call, Peer, World, eventually};
+use crate::support::{Call, Peer, World};
 
 /// A call that a proxy has buffered, and may deliver any number of times.
 #[derive(Clone)]
@@ -67,7 +68,10 @@ async fn assert_released(world: &World, vote: Vote) {
         matches!(&vote, Vote::No { reason } if reason.contains("receipt")),
         "{vote:?}"
     );
-    eventually("the holds are released", || world.recorder.holds().is_empty()).await;
+    wait_until("the holds are released", async || {
+        world.recorder.holds().is_empty()
+    })
+    .await;
 }
 
 #[tokio::test]

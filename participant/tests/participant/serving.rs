@@ -7,13 +7,15 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_stream::StreamExt as _;
 use tonic::transport::Channel;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-use tonic_health::pb::{HealthCheckRequest, health_check_response::ServingStatus};
 use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use unanimo_core::Vote;
+use unanimo_harness::wait_until;
 use unanimo_participant::{
     DiskExecutor, Participant, ParticipantOptions, Parts, ServeError, StartError, StopReason,
 };
@@ -21,7 +23,7 @@ use unanimo_proto::ErrorReason;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_transport::{Connector as _, MAX_MESSAGE_BYTES, TcpConnector};
 
-use crate::support::{Call, FakeCoordinator, Peer, Recorder, World, eventually, reason, transaction};
+use crate::support::{Call, FakeCoordinator, Peer, Recorder, World, reason, transaction};
 
 const SERVICE: &str = "unanimo.v1.Participant";
 
@@ -66,7 +68,7 @@ async fn serve(
             Err(error) => panic!("{error}"),
         }
     };
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let (stop, stopped) = oneshot::channel::<()>();
     let serving = participant.clone();
     let ended = tokio::spawn(async move { serving.serve(listener, async { _ = stopped.await }).await });
@@ -138,7 +140,7 @@ async fn a_cancelled_start_releases_the_data_folder() {
     recorder.hold(Call::Restore);
     tokio::select! {
         _ = serve(folder.path(), &coordinator, &recorder) => panic!("the participant started without its holds"),
-        () = eventually("restoring", || recorder.count(Call::Restore, transaction(1)) == 1) => {}
+        () = wait_until("restoring", async || recorder.count(Call::Restore, transaction(1)) == 1) => {}
     }
     recorder.release(Call::Restore);
     let served = serve(folder.path(), &coordinator, &recorder).await;
@@ -158,7 +160,7 @@ async fn a_prepared_record_is_synced_without_linger() {
     let participant = Participant::start_with(world.options(), parts, world.recorder.clone())
         .await
         .unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     // A lingering record would take 50 ms, so a quick vote shows that its record did not linger. Slow votes
     // are inconclusive on a busy machine.

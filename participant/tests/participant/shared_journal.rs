@@ -23,6 +23,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
+use unanimo_harness::wait_until;
 use unanimo_participant::shared_journal::{
     CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState,
 };
@@ -31,7 +32,7 @@ use unanimo_participant::{
     TransactionId,
 };
 
-use crate::support::{FakeCoordinator, Peer, eventually};
+use crate::support::{FakeCoordinator, Peer};
 
 /// A journal that another process of the participant may change.
 #[derive(Clone)]
@@ -323,7 +324,7 @@ async fn start_with(mut options: ParticipantOptions, journal: Journal) -> (Parti
     options.inquiry_after = Duration::from_secs(3600);
     options.acknowledge_within = Duration::from_secs(60);
     let participant = Participant::start(options, journal).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     (participant, peer)
 }
@@ -348,7 +349,10 @@ async fn serve(participant: &Participant) -> String {
 async fn stall_heartbeat(journal: &Journal) -> oneshot::Sender<()> {
     let (stalled, gate) = oneshot::channel();
     *journal.heartbeat_gate.lock().unwrap() = Some(gate);
-    eventually("a heartbeat", || journal.heartbeat_gate.lock().unwrap().is_none()).await;
+    wait_until("a heartbeat", async || {
+        journal.heartbeat_gate.lock().unwrap().is_none()
+    })
+    .await;
     stalled
 }
 

@@ -2,11 +2,12 @@
 //! records of branches in doubt.
 
 use unanimo_core::Vote;
+use unanimo_harness::wait_until;
 use unanimo_journal::{Disk as _, FrameKind, OpenError, inspect};
 use unanimo_participant::{Participant, ParticipantOptions, StartError};
 use unanimo_table::{Batch, MemoryTable, Table as _};
 
-use crate::support::{Call, Peer, World, eventually, transaction};
+use crate::support::{Call, Peer, World, transaction};
 
 fn options(world: &World) -> ParticipantOptions {
     let mut options = world.options();
@@ -58,7 +59,7 @@ async fn damage_in_an_unneeded_part_raises_an_alarm_and_does_not_block_a_start()
     let mut world = world_with_history().await;
     damage(&world, 5);
     let (participant, peer) = world.start_with(options(&world)).await;
-    eventually("the damage is found", || {
+    wait_until("the damage is found", async || {
         participant.statistics().journal_damages == 1
     })
     .await;

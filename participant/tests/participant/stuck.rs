@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use unanimo_harness::{Log, wait_until};
 use unanimo_participant::{
     Participant, ParticipantOptions, SettleError, Settlement, StartError, StopReason, StuckCall,
     TransactionId,
 };
 use unanimo_proto::ErrorReason;
-use unanimo_proto::v1::{branch_status::State, lock_holder::Holder};
+use unanimo_proto::v1::branch_status::State;
+use unanimo_proto::v1::lock_holder::Holder;
 use unanimo_table::MemoryTable;
 
-use crate::support::{Call, Failure, Log, Peer, World, eventually, reason, transaction};
+use crate::support::{Call, Failure, Peer, World, reason, transaction};
 
 /// Asserts that the participant refuses the Commit but remembers the decision, lists the branch as set aside,
 /// and serves other branches.
@@ -61,7 +63,7 @@ async fn commit_other_branches(peer: &Peer) {
 #[tokio::test]
 async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
     let world = World::new();
-    let (log, _logging) = Log::start();
+    let log = Log::of_thread();
     let (participant, peer) = world.start().await;
     peer.yes(transaction(1)).await;
     peer.yes(transaction(2)).await;
@@ -69,7 +71,7 @@ async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
         .recorder
         .fail_always(Call::Commit, transaction(1), Failure::PromiseLost);
     assert_set_aside(&participant, &peer, StuckCall::Commit).await;
-    assert_eq!(log.count("a branch is set aside"), 1);
+    assert_eq!(log.count(&["a branch is set aside"]), 1);
     participant.shutdown().await;
     world.crash(0);
 
@@ -81,7 +83,10 @@ async fn a_lost_promise_is_set_aside_until_an_operator_releases_it() {
     );
     world.recorder.stop_failing(transaction(1));
     participant.retry_branch(transaction(1)).unwrap();
-    eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
+    wait_until("no branch is stuck", async || {
+        participant.stuck_branches().is_empty()
+    })
+    .await;
     peer.commit(transaction(1)).await.unwrap();
     assert_eq!(world.recorder.applied(transaction(1)), 1);
 }
@@ -138,7 +143,7 @@ async fn a_settlement_is_refused_while_the_decision_is_retried() {
     peer.yes(tx).await;
     world.recorder.fail_always(Call::Commit, tx, Failure::Unavailable);
     let settling = async {
-        eventually("retried", || world.recorder.count(Call::Commit, tx) > 1).await;
+        wait_until("retried", async || world.recorder.count(Call::Commit, tx) > 1).await;
         let refused = peer.commit_settled(tx).await.unwrap_err();
         assert_eq!(reason(&refused), Some(ErrorReason::BadState), "{refused}");
         assert!(refused.message().contains("retries its decision"), "{refused}");
@@ -309,7 +314,10 @@ async fn holds_that_cannot_be_restored_do_not_block_a_start() {
         assert_eq!(world.recorder.count(Call::Commit, transaction(1)), 0);
         world.recorder.stop_failing(transaction(1));
         participant.retry_branch(transaction(1)).unwrap();
-        eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
+        wait_until("no branch is stuck", async || {
+            participant.stuck_branches().is_empty()
+        })
+        .await;
         peer.commit(transaction(1)).await.unwrap();
         assert!(
             world.recorder.violations().is_empty(),
@@ -485,15 +493,15 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     world
         .recorder
         .fail_always(Call::Restore, transaction(1), Failure::PromiseLost);
-    let (log, _logging) = Log::start();
+    let log = Log::of_thread();
     let (participant, peer) = world.start().await;
-    assert_eq!(log.count("a branch is set aside"), 1);
+    assert_eq!(log.count(&["a branch is set aside"]), 1);
     assert!(
         participant.retry_branch(transaction(1)).is_err(),
         "retrying a branch in doubt must fail"
     );
     assert_eq!(
-        log.count("then run `unanimo settle`"),
+        log.count(&["then run `unanimo settle`"]),
         0,
         "the log advises `unanimo settle` for a branch in doubt"
     );
@@ -502,7 +510,10 @@ async fn a_branch_without_its_holds_is_aborted_when_they_are_restored() {
     assert_eq!(world.recorder.count(Call::Abort, transaction(1)), 0);
     world.recorder.stop_failing(transaction(1));
     participant.retry_branch(transaction(1)).unwrap();
-    eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
+    wait_until("no branch is stuck", async || {
+        participant.stuck_branches().is_empty()
+    })
+    .await;
     peer.abort(transaction(1)).await.unwrap();
     let calls = world.recorder.calls();
     let last = [Call::Restore, Call::Abort].map(|call| (call, transaction(1)));
@@ -528,7 +539,10 @@ async fn a_branch_that_failed_before_is_not_committed_without_its_holds() {
         world.recorder.stop_failing(transaction(1));
         if is_retried {
             participant.retry_branch(transaction(1)).unwrap();
-            eventually("no branch is stuck", || participant.stuck_branches().is_empty()).await;
+            wait_until("no branch is stuck", async || {
+                participant.stuck_branches().is_empty()
+            })
+            .await;
         }
         participant.shutdown().await;
         assert_eq!(world.recorder.applied(transaction(1)), 1);
@@ -566,7 +580,7 @@ async fn an_operator_releases_an_unpromised_transaction_before_any_promise_has_e
         let peer = peer.clone();
         async move { peer.no(transaction(1), "unavailable").await }
     });
-    eventually("set aside", || !participant.stuck_branches().is_empty()).await;
+    wait_until("set aside", async || !participant.stuck_branches().is_empty()).await;
     participant.settle_branch(transaction(1)).await.unwrap();
     let reason = voting.await.unwrap();
     assert!(reason.contains("no connection"), "{reason}");

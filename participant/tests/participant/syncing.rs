@@ -2,9 +2,10 @@
 
 use tokio::task::JoinHandle;
 use tonic::Status;
+use unanimo_harness::wait_until;
 use unanimo_participant::TransactionId;
 
-use crate::support::{Call, Peer, World, eventually, transaction};
+use crate::support::{Call, Peer, World, transaction};
 
 fn world() -> World {
     let world = World::new();
@@ -29,7 +30,7 @@ async fn commits_are_acknowledged_after_one_shared_sync() {
     recorder.hold(Call::Sync);
     recorder.fail_unavailable(Call::Sync, 1);
     let commits = transactions.map(|tx| spawn_commit(&peer, tx));
-    eventually("syncing", || recorder.syncs() == 1).await;
+    wait_until("syncing", async || recorder.syncs() == 1).await;
     assert!(transactions.iter().all(|tx| recorder.applied(*tx) == 1));
     assert!(commits.iter().all(|commit| !commit.is_finished()));
     // The blocked sync fails, and its retry succeeds.
@@ -51,9 +52,9 @@ async fn a_commit_during_a_sync_waits_for_the_next_one() {
     peer.yes(second).await;
     recorder.hold(Call::Sync);
     let early = spawn_commit(&peer, first);
-    eventually("syncing", || recorder.syncs() == 1).await;
+    wait_until("syncing", async || recorder.syncs() == 1).await;
     let late = spawn_commit(&peer, second);
-    eventually("committed", || recorder.applied(second) == 1).await;
+    wait_until("committed", async || recorder.applied(second) == 1).await;
     recorder.release(Call::Sync);
     early.await.unwrap().unwrap();
     late.await.unwrap().unwrap();
@@ -70,7 +71,7 @@ async fn an_unsynced_commit_is_redone_after_a_crash() {
     peer.yes(tx).await;
     recorder.hold(Call::Sync);
     let commit = spawn_commit(&peer, tx);
-    eventually("syncing", || recorder.syncs() == 1).await;
+    wait_until("syncing", async || recorder.syncs() == 1).await;
     assert!(!commit.is_finished(), "commit acknowledged before sync");
     world.crash(0);
     assert_eq!(recorder.applied(tx), 0);
@@ -90,7 +91,7 @@ async fn a_shutdown_syncs_pending_commits() {
     let tx = transaction(1);
     peer.yes(tx).await;
     let commit = spawn_commit(&peer, tx);
-    eventually("committed", || recorder.applied(tx) == 1).await;
+    wait_until("committed", async || recorder.applied(tx) == 1).await;
     participant.shutdown().await;
     assert!(recorder.is_durable(tx));
     commit.await.unwrap().unwrap();
@@ -111,9 +112,9 @@ async fn a_shutdown_does_not_repeat_a_failed_sync() {
     recorder.hold(Call::Sync);
     recorder.fail_broken(Call::Sync);
     let _early = spawn_commit(&peer, first);
-    eventually("syncing", || recorder.syncs() == 1).await;
+    wait_until("syncing", async || recorder.syncs() == 1).await;
     let _late = spawn_commit(&peer, second);
-    eventually("committed", || recorder.applied(second) == 1).await;
+    wait_until("committed", async || recorder.applied(second) == 1).await;
     recorder.release(Call::Sync);
     participant.stopped().await;
     participant.shutdown().await;

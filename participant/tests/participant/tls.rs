@@ -9,17 +9,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
 use unanimo_core::{ParticipantId, TransactionId};
+use unanimo_harness::{Authority, Log, TestMetrics, Validity, is_closed_within, once, wait_until};
 use unanimo_participant::{Credentials, Participant, StartError, StopReason};
-use unanimo_proto::v1::{ParticipantCalls, participant_client::ParticipantClient};
+use unanimo_proto::v1::ParticipantCalls;
+use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{ErrorReason, definite, describe, never_sent};
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::{Connector, PlainText, TcpConnector, TlsConnector};
 
-use crate::authority::{Authority, Validity};
-use crate::idle_client::is_closed_within;
-use crate::support::{
-    FakeCoordinator, Log, Peer, Recorder, TestMetrics, World, eventually, once, transaction,
-};
+use crate::support::{FakeCoordinator, Peer, Recorder, World, transaction};
 
 /// Whether the TLS handshake timed out, as may happen on a busy machine.
 fn is_handshake_timeout(error: &Status) -> bool {
@@ -62,14 +60,14 @@ async fn serve(participant: &Participant) -> String {
 
 #[tokio::test]
 async fn messages_are_accepted_from_nodes_only() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let authority = Authority::new("authority");
     let node = Credentials::open(authority.folder("node/1")).unwrap();
     let world = World::with(FakeCoordinator::start_with(Some(node)));
     let credentials = Credentials::open(authority.folder("participant/stock")).unwrap();
     let options = world.options().with_credentials(credentials);
     let participant = world.try_start(options).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let address = serve(&participant).await;
     let plain = address.clone();
     let idle = tokio::task::spawn_blocking(move || is_closed_within(Duration::from_secs(60), &plain));
@@ -119,7 +117,7 @@ async fn processes_of_one_participant_cannot_send_each_other_a_commit() {
     let credentials = Credentials::open(authority.folder("participant/stock")).unwrap();
     let options = world.options().with_credentials(credentials);
     let participant = world.try_start(options).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let address = serve(&participant).await;
 
     let (process, tx) = (authority.connector("participant/stock"), transaction(1));
@@ -174,7 +172,7 @@ async fn unauthorized_calls_are_refused_before_decoding() {
 
 #[tokio::test]
 async fn the_metrics_show_when_the_certificate_expires_and_that_changed_files_are_unusable() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_participant_");
     let authority = Authority::new("authority");
     let node = Credentials::open(authority.folder("node/1")).unwrap();
     let world = World::with(FakeCoordinator::start_with(Some(node)));
@@ -183,7 +181,7 @@ async fn the_metrics_show_when_the_certificate_expires_and_that_changed_files_ar
     let options = world.options();
     let options = options.with_credentials(Credentials::open(&folder).unwrap());
     let _participant = world.try_start(options).await.unwrap();
-    eventually("the expiry", || {
+    wait_until("the expiry", async || {
         let gauges = metrics.gauges();
         let remaining = gauges.get("certificate_remaining_seconds{}");
         remaining.is_some_and(|seconds| (1.0..=3600.0).contains(seconds))
@@ -212,7 +210,7 @@ async fn a_running_participant_learns_of_revoked_certificates() {
     let credentials = Credentials::open(authority.folder("participant/stock")).unwrap();
     let options = options.with_credentials(credentials);
     let participant = world.try_start(options).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let address = serve(&participant).await;
 
     let folder = authority.folder("node/2");
@@ -250,7 +248,7 @@ async fn a_running_participant_stops_once_all_nodes_refuse_plain_text() {
 
 #[tokio::test]
 async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
-    let (log, _logging) = Log::start();
+    let log = Log::of_thread();
     let (world, strict) = (World::new(), FakeCoordinator::start());
     strict.require_tls();
     // Refuses the registration, so that the participant calls both nodes several times.
@@ -259,10 +257,10 @@ async fn a_participant_in_plain_text_fails_over_to_nodes_that_accept_it() {
     options.coordinators.insert(0, strict.address.clone());
     let participant = world.try_start(options).await.unwrap();
     let has_been_called = || strict.registrations().len() > 2 && world.coordinator.registrations().len() > 2;
-    eventually("calls of both nodes", has_been_called).await;
+    wait_until("calls of both nodes", async || has_been_called()).await;
     world.coordinator.refuse_registration(None);
-    eventually("registered", || participant.statistics().registered).await;
-    assert_eq!(log.count("TLS or certificate mismatch"), 1);
+    wait_until("registered", async || participant.statistics().registered).await;
+    assert_eq!(log.count(&["TLS or certificate mismatch"]), 1);
 }
 
 #[tokio::test]
@@ -294,7 +292,7 @@ async fn plain_text_beyond_loopback_has_to_be_allowed() {
     }
     options.allow_plain_text = true;
     let participant = Participant::start(options, Recorder::new()).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     participant.shutdown().await;
 }
 
@@ -353,7 +351,7 @@ async fn certificates_of_another_authority_have_the_roles_that_the_options_name(
     let world = World::with(FakeCoordinator::start_with(Some(open("unanimo-1").unwrap())));
     let options = world.options().with_credentials(open("stock").unwrap());
     let participant = world.try_start(options).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let address = serve(&participant).await;
     let node = TlsConnector::new(open("unanimo-1").unwrap(), PlainText::Refused);
     prepare(&node, &address, transaction(1)).await.unwrap();

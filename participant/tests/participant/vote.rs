@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tonic::Status;
 use unanimo_core::{TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_participant::Participant;
 
 use crate::crash::in_a_process;
 use crate::join;
-use crate::support::{Call, Peer, World, eventually, transaction};
+use crate::support::{Call, Peer, World, transaction};
 
 /// How operations reach the participant.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -85,7 +86,7 @@ impl VotingService {
     /// Checks that nothing is held, and that no call broke the contract.
     async fn assert_clean(&self) {
         let what = format!("nothing is left of a transaction, {:?}", self.kind);
-        eventually(&what, || {
+        wait_until(&what, async || {
             self.world.recorder.holds().is_empty() && self.participant.statistics().in_flight == 0
         })
         .await;
@@ -182,7 +183,7 @@ async fn an_abort_waits_for_a_running_vote() {
             let (tx, recorder) = (transaction(1), &service.world.recorder);
             recorder.hold(Call::Vote);
             let aborting = async {
-                eventually("voting", || recorder.count(Call::Vote, tx) == 1).await;
+                wait_until("voting", async || recorder.count(Call::Vote, tx) == 1).await;
                 service.peer.abort(tx).await.unwrap();
             };
             let voting = async {
@@ -209,7 +210,7 @@ async fn a_vote_that_ends_after_the_deadline_is_a_no() {
         let (tx, recorder) = (transaction(1), &service.world.recorder);
         recorder.hold(Call::Vote);
         let passing = async {
-            eventually("voting", || recorder.count(Call::Vote, tx) == 1).await;
+            wait_until("voting", async || recorder.count(Call::Vote, tx) == 1).await;
             service.world.clock.advance(Duration::from_secs(3600));
             assert_eq!(recorder.holds(), [tx]);
             recorder.release(Call::Vote);
@@ -233,7 +234,7 @@ fn a_crash_during_the_vote_leaves_no_promise() {
             world.recorder.hold(Call::Vote);
             tokio::select! {
                 vote = service.vote(tx, "vote grown") => panic!("voted {vote} without the resource manager"),
-                () = eventually("voting", || world.recorder.count(Call::Vote, tx) == 1) => {}
+                () = wait_until("voting", async || world.recorder.count(Call::Vote, tx) == 1) => {}
             }
         });
         world.crash(0);

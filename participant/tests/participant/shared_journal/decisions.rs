@@ -7,16 +7,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use unanimo_core::{Generation, Vote};
+use unanimo_harness::{Log, wait_until};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{SettleError, TransactionId};
 use unanimo_proto::ErrorReason;
 
 use super::{Journal, start};
-use crate::support::{FakeCoordinator, Log, Peer, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, Peer, commit_hash, reason, transaction};
 
 #[tokio::test]
 async fn a_takeover_is_logged_only_if_it_takes_place() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (_promising, first) = start(&coordinator, journal.clone()).await;
@@ -31,21 +32,21 @@ async fn a_takeover_is_logged_only_if_it_takes_place() {
         ..journal
     };
     let (_adopting, second) = start(&coordinator, journal.clone()).await;
-    eventually("the first promise is looked up", || {
+    wait_until("the first promise is looked up", async || {
         journal.lookup_gate.lock().unwrap().is_none()
     })
     .await;
     assert_eq!(second.prepare_again(raced).await.unwrap().vote, Vote::Yes);
     drop(release);
     let takeovers =
-        |promise: TransactionId| log.count(&format!("took over a promise in doubt transaction={promise}"));
-    eventually("the second promise is taken over", || takeovers(orphan) > 0).await;
+        |promise: TransactionId| log.count(&[&format!("took over a promise in doubt transaction={promise}")]);
+    wait_until("the second promise is taken over", async || takeovers(orphan) > 0).await;
     assert_eq!(takeovers(raced), 0);
 }
 
 #[tokio::test]
 async fn a_failing_lookup_does_not_delay_the_takeover_of_another_promise() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let coordinator = FakeCoordinator::start();
     let journal = Journal::new();
     let (_promising, first) = start(&coordinator, journal.clone()).await;
@@ -58,7 +59,7 @@ async fn a_failing_lookup_does_not_delay_the_takeover_of_another_promise() {
     };
     let (_adopting, _second) = start(&coordinator, journal).await;
     let takeover = format!("took over a promise in doubt transaction={orphan}");
-    eventually("the promise is taken over", || log.count(&takeover) > 0).await;
+    wait_until("the promise is taken over", async || log.count(&[&takeover]) > 0).await;
 }
 
 /// Promises a transaction, and rolls it back by hand.
@@ -91,7 +92,7 @@ async fn a_commit_that_an_operator_has_settled_at_one_process_is_acknowledged_by
     let before = position();
     settling.settle_branch(lost).await.unwrap();
     assert!(position() > before, "a copy without the commit would be accepted");
-    eventually("the other process has no stuck branch", || {
+    wait_until("the other process has no stuck branch", async || {
         waiting.stuck_branches().is_empty()
     })
     .await;
@@ -117,7 +118,7 @@ async fn an_abort_that_an_operator_has_settled_at_one_process_is_acknowledged_by
         assert_eq!(process.stuck_branches().len(), 1);
     }
     settling.settle_branch(tx).await.unwrap();
-    eventually("the other process has no stuck branch", || {
+    wait_until("the other process has no stuck branch", async || {
         waiting.stuck_branches().is_empty()
     })
     .await;
@@ -175,7 +176,7 @@ async fn a_heartbeat_updates_the_watermark() {
     journal.state.lock().unwrap().closed = Some(below);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
-    eventually("the watermark is read", || heartbeats() > before + 1).await;
+    wait_until("the watermark is read", async || heartbeats() > before + 1).await;
     // The cached watermark suffices, so a stalled lookup does not delay the answer.
     let (_stalled, gate) = oneshot::channel();
     *journal.lookup_gate.lock().unwrap() = Some(gate);
@@ -195,7 +196,7 @@ async fn a_commit_is_repeated_if_the_server_changes_before_its_sync() {
     let commits = || journal.commits.lock().unwrap().clone();
     let stalled = journal.disk.lock().await;
     let failing_over = async {
-        eventually("the first commit", || !commits().is_empty()).await;
+        wait_until("the first commit", async || !commits().is_empty()).await;
         journal.state.lock().unwrap().witness.generation = Generation(2);
         drop(stalled);
     };
@@ -214,11 +215,11 @@ async fn a_commit_is_acknowledged_in_the_generation_of_its_sync() {
     let (delay, gate) = oneshot::channel();
     *journal.sync_gate.lock().unwrap() = Some(gate);
     let failing_over = async {
-        eventually("the sync", || journal.sync_gate.lock().unwrap().is_none()).await;
+        wait_until("the sync", async || journal.sync_gate.lock().unwrap().is_none()).await;
         journal.state.lock().unwrap().witness.generation = Generation(2);
         let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
         let before = heartbeats();
-        eventually("a heartbeat", || heartbeats() > before).await;
+        wait_until("a heartbeat", async || heartbeats() > before).await;
         drop(delay);
     };
     let commit = || peer.commit_for_witness(Peer::commit_request(transaction(2)));
@@ -244,7 +245,7 @@ async fn a_commit_of_another_process_is_looked_up_again_if_the_server_changes_be
     let lookups = || journal.lookups.load(Ordering::Relaxed);
     let (before, stalled) = (lookups(), journal.disk.lock().await);
     let failing_over = async {
-        eventually("the lookup", || lookups() > before).await;
+        wait_until("the lookup", async || lookups() > before).await;
         journal.promises.lock().unwrap().insert(lost, promised);
         journal.state.lock().unwrap().witness.generation = Generation(2);
         drop(stalled);
@@ -269,11 +270,14 @@ async fn a_commit_waits_for_a_retried_prepare() {
     let busy = slow.operating.lock().await;
     let repeated = second.prepare(promised, "x");
     let committed = async {
-        eventually("preparing", || repeating.statistics().in_flight == 1).await;
+        wait_until("preparing", async || repeating.statistics().in_flight == 1).await;
         assert_eq!(first.prepare(promised, "x").await.unwrap().vote, Vote::Yes);
         let before = journal.lookups.load(Ordering::Relaxed);
         let finished = async {
-            eventually("looked up", || journal.lookups.load(Ordering::Relaxed) > before).await;
+            wait_until("looked up", async || {
+                journal.lookups.load(Ordering::Relaxed) > before
+            })
+            .await;
             drop(busy);
         };
         let (committed, ()) = tokio::join!(second.commit(promised), finished);
@@ -299,11 +303,14 @@ async fn a_commit_of_a_lost_promise_waits_for_a_retried_prepare() {
     let busy = slow.operating.lock().await;
     let repeated = second.prepare(transaction(2), "no");
     let committed = async {
-        eventually("preparing", || repeating.statistics().in_flight == 1).await;
+        wait_until("preparing", async || repeating.statistics().in_flight == 1).await;
         let lost = lose_promise(&journal, &first).await;
         let before = journal.lookups.load(Ordering::Relaxed);
         let finished = async {
-            eventually("looked up", || journal.lookups.load(Ordering::Relaxed) > before).await;
+            wait_until("looked up", async || {
+                journal.lookups.load(Ordering::Relaxed) > before
+            })
+            .await;
             drop(busy);
         };
         tokio::join!(second.commit(lost), finished).0
@@ -339,7 +346,7 @@ async fn an_unwritable_settled_commit_does_not_block_a_shutdown() {
     journal.is_read_only.store(true, Ordering::Relaxed);
     let settling = participant.clone();
     let settling = tokio::spawn(async move { settling.settle_branch(lost).await });
-    eventually("released", || participant.stuck_branches().is_empty()).await;
+    wait_until("released", async || participant.stuck_branches().is_empty()).await;
     // With a paused clock a busy machine cannot use up the timeouts.
     tokio::time::pause();
     participant.shutdown().await;
@@ -360,7 +367,7 @@ async fn a_commit_of_a_lost_promise_is_answered_after_a_slow_lookup() {
         // Two processes need at least a second for three heartbeats.
         let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
         let before = heartbeats();
-        eventually("three heartbeats", || heartbeats() >= before + 3).await;
+        wait_until("three heartbeats", async || heartbeats() >= before + 3).await;
         drop(release);
     };
     let (committed, ()) = tokio::join!(timeout(Duration::from_secs(50), second.commit(lost)), slow);

@@ -7,10 +7,11 @@ use tokio::time::timeout;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
+use unanimo_harness::wait_until;
 use unanimo_participant::{Participant, StopReason};
 
 use super::{Journal, options, stall_heartbeat, start, until_health};
-use crate::support::{FakeCoordinator, Peer, World, eventually, transaction};
+use crate::support::{FakeCoordinator, Peer, World, transaction};
 
 #[tokio::test]
 async fn heartbeats_continue_while_a_shutdown_waits_for_a_call() {
@@ -20,7 +21,7 @@ async fn heartbeats_continue_while_a_shutdown_waits_for_a_call() {
     let message = Peer::message(transaction(2), Some("x"));
     tokio::select! {
         voted = peer.prepare_message(&message) => panic!("{voted:?}"),
-        () = eventually("running", || participant.statistics().in_flight == 1) => {}
+        () = wait_until("running", async || participant.statistics().in_flight == 1) => {}
     }
     tokio::time::pause();
     let stopping = participant.clone();
@@ -59,7 +60,7 @@ async fn a_process_is_ready_once_the_cluster_knows_its_address() {
     let (participant, _peer) = start(&coordinator, journal.clone()).await;
     tokio::select! {
         () = until_health(&participant, ServingStatus::Serving) => panic!("ready before the registration"),
-        () = eventually("heartbeats", || journal.heartbeats.load(Ordering::Relaxed) > 2) => {}
+        () = wait_until("heartbeats", async || journal.heartbeats.load(Ordering::Relaxed) > 2) => {}
     }
     drop(stalled);
     let ready = until_health(&participant, ServingStatus::Serving);
@@ -96,7 +97,7 @@ async fn heartbeats_continue_while_the_disk_stalls() {
     journal.state.lock().unwrap().addresses.push(other);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
-    eventually("two more heartbeats", || heartbeats() > before + 1).await;
+    wait_until("two more heartbeats", async || heartbeats() > before + 1).await;
 }
 
 #[tokio::test]

@@ -3,16 +3,17 @@
 use std::sync::atomic::Ordering;
 
 use futures::future::{select_all, try_join_all};
+use unanimo_harness::{Log, wait_until};
 use unanimo_participant::Bytes;
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_proto::ErrorReason;
 
 use super::{Journal, start};
-use crate::support::{FakeCoordinator, Log, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, commit_hash, reason, transaction};
 
 #[tokio::test]
 async fn an_unreadable_promise_does_not_flood_the_log() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
     let (_participant, peer) = start(&coordinator, journal.clone()).await;
     let promised = Lookup::Promised {
@@ -22,9 +23,9 @@ async fn an_unreadable_promise_does_not_flood_the_log() {
     journal.promises.lock().unwrap().insert(transaction(1), promised);
     tokio::select! {
         committed = peer.commit(transaction(1)) => panic!("{committed:?}"),
-        () = eventually("many lookups", || journal.lookups.load(Ordering::Relaxed) > 100) => {}
+        () = wait_until("many lookups", async || journal.lookups.load(Ordering::Relaxed) > 100) => {}
     }
-    let logged = log.count("cannot read a promise");
+    let logged = log.count(&["cannot read a promise"]);
     assert!((1..=60).contains(&logged), "{logged}");
 }
 
@@ -54,7 +55,7 @@ async fn messages_that_wait_for_a_holder_do_not_block_other_lookups() {
     let held = transactions.clone().map(|id| (id, Lookup::Held { by: None }));
     journal.promises.lock().unwrap().extend(held);
     let other = async {
-        eventually("all are looked up", || {
+        wait_until("all are looked up", async || {
             journal.lookups.load(Ordering::Relaxed) >= 32
         })
         .await;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use unanimo_core::Generation;
+use unanimo_harness::wait_until;
 use unanimo_participant::{Participant, StopReason};
 use unanimo_proto::ErrorReason;
 
 use super::{Journal, options, start};
-use crate::support::{FakeCoordinator, eventually};
+use crate::support::FakeCoordinator;
 
 async fn until_refused(participant: &Participant) {
     let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;
@@ -34,7 +35,7 @@ async fn a_confirmation_is_stale_after_another_server_restart() {
     restart(3);
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
-    eventually("the next generation", || heartbeats() > before + 1).await;
+    wait_until("the next generation", async || heartbeats() > before + 1).await;
     drop(stalled);
     held.begun().await;
     assert!(!participant.statistics().registered);
@@ -52,7 +53,7 @@ async fn a_registered_process_stops_only_once_all_nodes_refuse_it() {
     // A change in the list of addresses makes the process register again.
     let other = "127.0.0.1:10".to_owned();
     journal.state.lock().unwrap().addresses.push(other);
-    eventually("another attempt", || {
+    wait_until("another attempt", async || {
         coordinator.registrations().len() > before + 1
     })
     .await;
@@ -68,7 +69,7 @@ async fn a_process_retries_a_refused_first_registration() {
     let coordinator = FakeCoordinator::start();
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     let corrected = async {
-        eventually("another attempt", || coordinator.registrations().len() > 1).await;
+        wait_until("another attempt", async || coordinator.registrations().len() > 1).await;
         coordinator.refuse_registration(None);
     };
     let ((participant, _peer), ()) = tokio::join!(start(&coordinator, Journal::new()), corrected);
@@ -82,7 +83,7 @@ async fn a_registered_process_stops_after_many_refusals() {
     // The process registers again after 30 times the maximum backoff.
     options.retry_pause_max = Duration::from_millis(10);
     let participant = Participant::start(options, Journal::new()).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     coordinator.refuse_registration(Some(ErrorReason::Malformed));
     until_refused(&participant).await;
 }
@@ -93,12 +94,12 @@ async fn only_refusals_at_an_unchanged_position_prove_an_old_copy() {
     let mut options = options(&coordinator);
     options.retry_pause_max = Duration::from_millis(10);
     let participant = Participant::start(options, journal.clone()).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     journal.is_busy.store(true, Ordering::Relaxed);
     coordinator.refuse_registration(Some(ErrorReason::Outdated));
     tokio::select! {
         stopped = participant.stopped() => panic!("{stopped}"),
-        () = eventually("many refusals", || coordinator.registrations().len() > 30) => {}
+        () = wait_until("many refusals", async || coordinator.registrations().len() > 30) => {}
     }
     journal.is_busy.store(false, Ordering::Relaxed);
     let stopped = timeout(Duration::from_secs(60), participant.stopped()).await;

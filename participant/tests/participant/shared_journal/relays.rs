@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::net::TcpListener;
 use unanimo_core::Vote;
+use unanimo_harness::{Proxy, wait_until};
 use unanimo_participant::Participant;
 use unanimo_participant::shared_journal::Lookup;
 
 use super::{Journal, options, serve, serve_holder, start};
 use crate::join::{join, vote};
-use crate::load_balancer;
-use crate::support::{FakeCoordinator, Peer, World, eventually, transaction};
+use crate::support::{FakeCoordinator, Peer, World, transaction};
 
 #[tokio::test]
 async fn a_process_that_has_refused_forwards_an_abort_to_the_holder() {
@@ -62,7 +62,7 @@ async fn a_process_forwards_nothing_to_its_own_address() {
     journal.promises.lock().unwrap().insert(held, Lookup::Held { by });
     let peer = Peer::new(&Participant::start(options, journal.clone()).await.unwrap());
     let release = async {
-        eventually("polling", || journal.lookups.load(Ordering::Relaxed) > 3).await;
+        wait_until("polling", async || journal.lookups.load(Ordering::Relaxed) > 3).await;
         journal.promises.lock().unwrap().remove(&held);
     };
     tokio::select! {
@@ -85,7 +85,10 @@ async fn a_frozen_holder_delays_a_branch_only_until_its_deadline() {
     message.remaining = Duration::from_millis(200);
     // The call may time out before the branch votes No.
     let _ = peer.prepare_message(&message).await;
-    eventually("the branch has ended", || participant.statistics().in_flight == 0).await;
+    wait_until("the branch has ended", async || {
+        participant.statistics().in_flight == 0
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -152,7 +155,8 @@ async fn a_connection_that_reaches_another_service_than_the_holder_is_replaced()
     join(&world, &holder, aborted, "x").await.unwrap();
     options.name = "other".parse().unwrap();
     let other = Participant::open(options, Journal::new()).await.unwrap();
-    let (stale, _) = load_balancer::start(&serve(&other).await, Some(&serve(&holder).await)).await;
+    let balancer = Proxy::first_then(&serve(&other).await, Some(&serve(&holder).await)).await;
+    let stale = balancer.address().to_owned();
     journal
         .promises
         .lock()

@@ -11,6 +11,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use unanimo_core::table::Witness;
 use unanimo_core::{PromiseState, Timestamp, TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Participant, Parts};
 use unanimo_proto::{ErrorReason, PrepareMessage};
@@ -18,7 +19,7 @@ use unanimo_transport::Clock;
 
 use super::{Journal, options, start_with};
 use crate::join::{commit, join, prepare, vote};
-use crate::support::{FakeCoordinator, Peer, World, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, Peer, World, commit_hash, reason, transaction};
 
 /// Starts a process that still answers a Prepare long after its deadline.
 async fn start(coordinator: &FakeCoordinator, journal: Journal) -> (Participant, Peer) {
@@ -91,7 +92,10 @@ impl Repeater {
     /// Sends a message, and ends the stall once the process has read the journal.
     async fn send<T>(&mut self, message: impl AsyncFnOnce(&Peer, TransactionId) -> T) -> T {
         let resume = async {
-            eventually("a lookup", || self.journal.lookups.load(Ordering::Relaxed) > 0).await;
+            wait_until("a lookup", async || {
+                self.journal.lookups.load(Ordering::Relaxed) > 0
+            })
+            .await;
             self.stall.take();
             std::future::pending().await
         };
@@ -154,7 +158,7 @@ async fn a_commit_ends_repeated_work_without_an_alarm() {
             assert_eq!(process.journal.commits.lock().unwrap().len(), commits, "{work:?}");
             process.stall.take();
             let statistics = || process.participant.statistics();
-            eventually("the work has ended", || statistics().in_flight == 0).await;
+            wait_until("the work has ended", async || statistics().in_flight == 0).await;
             assert_eq!(
                 (statistics().violations, statistics().joins_expired),
                 (0, 0),
@@ -231,7 +235,7 @@ async fn repeated_work_does_not_vote_while_the_promise_is_unreadable() {
     let mut voting = pin!(vote(&process.peer, process.transaction));
     tokio::select! {
         voted = &mut voting => panic!("{voted}"),
-        () = eventually("polling", || process.journal.lookups.load(Ordering::Relaxed) > 2) => {}
+        () = wait_until("polling", async || process.journal.lookups.load(Ordering::Relaxed) > 2) => {}
     }
     process
         .journal
@@ -257,7 +261,7 @@ async fn the_promise_of_a_silent_holder_counts_at_the_deadline() {
     let (stalled, gate) = oneshot::channel();
     *journal.lookup_gate.lock().unwrap() = Some(gate);
     let promising = async {
-        eventually("a lookup", || journal.lookups.load(Ordering::Relaxed) > 0).await;
+        wait_until("a lookup", async || journal.lookups.load(Ordering::Relaxed) > 0).await;
         journal
             .promises
             .lock()
@@ -290,7 +294,7 @@ async fn a_committed_transaction_gets_a_yes_whenever_its_deadline_passes() {
     options.vote_margin = Duration::from_secs(60);
     let participant = Participant::start_with(options, parts, journal.clone());
     let participant = participant.await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     for readings in 1..12 {
         let mut message = Peer::message(transaction(readings.into()), Some("no"));
         message.remaining = Duration::from_secs(readings);

@@ -14,13 +14,14 @@ use tokio::time::timeout;
 use tonic::Status;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{PromiseState, TransactionId, Vote};
+use unanimo_harness::wait_until;
 use unanimo_participant::Participant;
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_proto::storage::{decode_shared_promise, encode_shared_promise};
 use unanimo_proto::{ErrorReason, PrepareVote};
 
 use super::{Journal, options, stall_heartbeat, start, start_with};
-use crate::support::{FakeCoordinator, Peer, commit_hash, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, Peer, advance_until, commit_hash, reason, transaction};
 
 const LOST: ClusterIdentity = ClusterIdentity::from_u128(1);
 const RESTORED: ClusterIdentity = ClusterIdentity::from_u128(2);
@@ -67,7 +68,7 @@ async fn a_restored_cluster_that_calls_just_before_a_heartbeat_is_adopted() {
     tokio::time::pause();
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
-    eventually("a heartbeat", || heartbeats() > before).await;
+    advance_until("a heartbeat", || heartbeats() > before).await;
     // The next heartbeat is due during the backoff that follows the call.
     tokio::time::advance(Duration::from_millis(985)).await;
     let refused = peer.commit_with_identity(RESTORED, transaction(1)).await;
@@ -75,7 +76,7 @@ async fn a_restored_cluster_that_calls_just_before_a_heartbeat_is_adopted() {
     tokio::time::resume();
 
     let is_adopted = || journal.state.lock().unwrap().identity == Some(RESTORED);
-    eventually("the restored cluster is adopted", is_adopted).await;
+    wait_until("the restored cluster is adopted", async || is_adopted()).await;
 }
 
 #[tokio::test]
@@ -142,7 +143,7 @@ impl Process {
         tokio::select! {
             biased;
             answer = call => panic!("{answer:?}"),
-            () = eventually("heartbeats", || count() >= until) => {}
+            () = wait_until("heartbeats", async || count() >= until) => {}
         }
     }
 }
@@ -325,15 +326,18 @@ async fn a_late_answer_of_the_lost_cluster_to_an_inquiry_is_ignored() {
     options.inquiry_after = Duration::ZERO;
     options.retry_pause_max = Duration::from_secs(3600);
     let participant = Participant::start(options, Journal::new()).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     peer.yes(promise).await;
-    eventually("an inquiry", || !coordinator.inquiries().is_empty()).await;
+    wait_until("an inquiry", async || !coordinator.inquiries().is_empty()).await;
     coordinator.abort(promise);
     coordinator.set_identity(RESTORED);
     until_adopted(&peer).await;
     drop(delayed);
-    eventually("the branch has ended", || participant.statistics().in_flight == 0).await;
+    wait_until("the branch has ended", async || {
+        participant.statistics().in_flight == 0
+    })
+    .await;
     assert_eq!(participant.statistics().committed, 0);
 }
 
@@ -345,7 +349,7 @@ async fn a_decision_is_refused_if_its_cluster_is_replaced_during_the_lookup() {
     let (stalled, gate) = oneshot::channel();
     *journal.lookup_gate.lock().unwrap() = Some(gate);
     let restoring = async {
-        eventually("a lookup", || journal.lookup_gate.lock().unwrap().is_none()).await;
+        wait_until("a lookup", async || journal.lookup_gate.lock().unwrap().is_none()).await;
         service.restore().await;
         let voted = service.voter.peer.prepare_again(promise).await;
         assert_eq!(report(voted), Some(PromiseState::InDoubt));

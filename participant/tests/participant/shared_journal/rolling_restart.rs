@@ -10,13 +10,14 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tonic_health::pb::health_check_response::ServingStatus;
 use unanimo_core::Vote;
+use unanimo_harness::{Log, wait_until};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Participant, StopReason};
 use unanimo_proto::ErrorReason;
 
 use super::{Journal, options, serve_holder, start, start_with, until_health};
 use crate::join::{join, vote};
-use crate::support::{FakeCoordinator, Log, World, eventually, reason, transaction};
+use crate::support::{FakeCoordinator, World, reason, transaction};
 
 #[tokio::test]
 async fn a_shutdown_waits_for_a_forwarded_vote() {
@@ -31,7 +32,7 @@ async fn a_shutdown_waits_for_a_forwarded_vote() {
     let (stalled, gate) = oneshot::channel();
     *holders_journal.lookup_gate.lock().unwrap() = Some(gate);
     let stopping = async {
-        eventually("the holder votes", || {
+        wait_until("the holder votes", async || {
             holders_journal.lookup_gate.lock().unwrap().is_none()
         })
         .await;
@@ -77,17 +78,17 @@ async fn a_draining_process_takes_over_no_promise() {
     // The search for open promises has the interval of the heartbeats.
     let heartbeats = || journal.heartbeats.load(Ordering::Relaxed);
     let before = heartbeats();
-    eventually("heartbeats", || heartbeats() > before + 2).await;
+    wait_until("heartbeats", async || heartbeats() > before + 2).await;
     assert_eq!(draining.statistics().in_flight, 0);
 }
 
 #[tokio::test]
 async fn an_overtaken_registration_is_retried_quickly_and_then_logged() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let (coordinator, journal) = (FakeCoordinator::start(), Journal::under_load());
     coordinator.refuse_registration(Some(ErrorReason::Outdated));
     let _process = start(&coordinator, journal).await;
-    eventually("a warning", || log.count("votes keep overtaking") > 0).await;
+    wait_until("a warning", async || log.count(&["votes keep overtaking"]) > 0).await;
     assert!(coordinator.registrations().len() >= 100);
 }
 
@@ -113,38 +114,38 @@ async fn a_journal_that_lacks_the_overtaking_position_is_refused_under_load() {
 
 #[tokio::test]
 async fn a_process_beyond_the_limit_is_left_out_of_the_registration() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
     let others: Vec<String> = (100..164).map(|port| format!("127.0.0.1:{port}")).collect();
     journal.state.lock().unwrap().addresses.clone_from(&others);
     let _process = start(&coordinator, journal).await;
     assert_eq!(coordinator.registrations()[0].shared_addresses, others);
-    assert!(log.count("too many processes") > 0);
+    assert!(log.count(&["too many processes"]) > 0);
 }
 
 #[tokio::test]
 async fn only_a_lasting_address_conflict_is_logged() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let (coordinator, journal) = (FakeCoordinator::start(), Journal::new());
     let _process = start(&coordinator, journal.clone()).await;
     tokio::time::pause();
     for (processes, seconds, warnings) in [(2, 10, 0), (1, 20, 0), (2, 10, 0), (2, 10, 1)] {
         journal.state.lock().unwrap().addresses = vec![options(&coordinator).address; processes];
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_eq!(log.count("several processes have one address"), warnings);
+        assert_eq!(log.count(&["several processes have one address"]), warnings);
     }
 }
 
 #[tokio::test]
 async fn a_shutdown_reports_joined_work_as_aborted() {
-    let (log, _capturing) = Log::start();
+    let log = Log::of_thread();
     let world = World::new();
     let (process, _) = start(&world.coordinator, Journal::new()).await;
     join(&world, &process, transaction(2), "x").await.unwrap();
     tokio::time::pause();
     process.shutdown().await;
     assert_eq!(
-        (log.count("the shutdown aborts them"), log.count("in doubt")),
+        (log.count(&["the shutdown aborts them"]), log.count(&["in doubt"])),
         (1, 0)
     );
 }

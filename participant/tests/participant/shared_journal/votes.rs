@@ -7,12 +7,13 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use unanimo_core::Vote;
+use unanimo_harness::wait_until;
 use unanimo_participant::Participant;
 use unanimo_participant::shared_journal::Lookup;
 
 use super::{Journal, options, start};
 use crate::join::join;
-use crate::support::{FakeCoordinator, Peer, World, eventually, transaction};
+use crate::support::{FakeCoordinator, Peer, World, transaction};
 
 #[tokio::test]
 async fn a_process_that_voted_no_repeats_a_peers_later_yes() {
@@ -44,7 +45,7 @@ async fn a_busy_process_refuses_only_what_no_peer_has_promised() {
         .unwrap()
         .insert(promised, Lookup::Held { by });
     let writing = async {
-        eventually("a lookup", || journal.lookups.load(Ordering::Relaxed) > 0).await;
+        wait_until("a lookup", async || journal.lookups.load(Ordering::Relaxed) > 0).await;
         journal
             .promises
             .lock()
@@ -75,7 +76,7 @@ async fn a_committed_transaction_gets_no_refusal_at_its_deadline() {
     let mut options = options(&coordinator);
     options.vote_margin = Duration::from_secs(3600);
     let participant = Participant::start(options, journal.clone()).await.unwrap();
-    eventually("registered", || participant.statistics().registered).await;
+    wait_until("registered", async || participant.statistics().registered).await;
     let peer = Peer::new(&participant);
     tokio::time::pause();
     // The deadline passes before the operation, or during the lookup after it.
@@ -111,7 +112,7 @@ async fn a_commit_in_the_journal_outvotes_a_branch_that_begins_during_the_lookup
     let (stalled, gate) = oneshot::channel();
     *journal.lookup_gate.lock().unwrap() = Some(gate);
     let joining = async {
-        eventually("a lookup", || journal.lookups.load(Ordering::Relaxed) > 0).await;
+        wait_until("a lookup", async || journal.lookups.load(Ordering::Relaxed) > 0).await;
         // A database does not check for the commit before a join.
         journal.promises.lock().unwrap().remove(&committed);
         join(&world, &participant, committed, "read").await.unwrap();

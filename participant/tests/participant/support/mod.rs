@@ -2,14 +2,9 @@
 //! disks.
 
 mod coordinator;
-mod log;
 mod recorder;
-#[path = "../../../../coordinator/tests/coordinator/cluster/test_metrics.rs"]
-mod test_metrics;
 mod world;
 
 pub(crate) use coordinator::FakeCoordinator;
-pub(crate) use log::Log;
 pub(crate) use recorder::{Call, Failure, Recorder};
-pub(crate) use test_metrics::{TestMetrics, once};
-pub(crate) use world::{Peer, World, commit_hash, eventually, reason, transaction};
+pub(crate) use world::{Peer, World, advance_until, commit_hash, reason, transaction};

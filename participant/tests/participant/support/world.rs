@@ -10,6 +10,7 @@ use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{
     Generation, Operation, ParticipantId, Position, RequestHash, Timestamp, TransactionId, Vote,
 };
+use unanimo_harness::wait_until;
 use unanimo_journal::SimulatedDisk;
 use unanimo_participant::{
     DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, StartError, StartOptions,
@@ -48,10 +49,11 @@ pub(crate) fn reason(status: &Status) -> Option<ErrorReason> {
     unanimo_proto::reason_of(status)
 }
 
-/// Waits until a condition holds, a minute at most.
-pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
+/// Advances a paused clock in steps of 2 ms until the condition holds, by a minute at most. The harness's
+/// waiting would take longer steps, and any number of them.
+pub(crate) async fn advance_until(what: &str, condition: impl Fn() -> bool) {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    while !holds() {
+    while !condition() {
         assert!(
             tokio::time::Instant::now() < deadline,
             "timed out waiting for: {what}"
@@ -156,7 +158,7 @@ impl World {
 
     pub(crate) async fn start_with(&self, options: ParticipantOptions) -> (Participant, Peer) {
         let participant = self.try_start(options).await.unwrap();
-        eventually("registered", || participant.statistics().registered).await;
+        wait_until("registered", async || participant.statistics().registered).await;
         let peer = Peer::new(&participant);
         (participant, peer)
     }

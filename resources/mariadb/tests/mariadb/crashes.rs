@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
-use unanimo_harness::MariaDbServer;
+use unanimo_harness::{MariaDbServer, Proxy};
 use unanimo_mariadb::Vote;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_participant::{ResourceError, ResourceManager, Settlement};
 
 use crate::cluster::{Shop, connect};
-use crate::silent_proxy::SilentProxy;
+use crate::per_database::silence_for_a_minute;
 use crate::suite::holds::{HOUR, id};
 use crate::support::{
     Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, xa_id, yes,
@@ -52,11 +52,12 @@ async fn a_killed_server_keeps_its_promises() {
 #[tokio::test]
 async fn dead_idle_connections_fail_no_reservation() {
     let world = World::new("dead_idle").await;
-    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
-    options.url.clone_from(&proxy.url);
+    let (proxy, url) = Proxy::for_url(&world.url).await;
+    let mut options = world.options();
+    options.url = url;
     let manager = world.reserving_with(options).await;
     commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
-    proxy.silence_for_a_minute().await;
+    silence_for_a_minute(&proxy).await;
     commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
     assert_eq!(world.lamps().await, (18, 2));
 }

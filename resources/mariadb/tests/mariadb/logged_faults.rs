@@ -2,22 +2,22 @@
 
 use std::time::Instant;
 
+use unanimo_harness::Log;
 use unanimo_mariadb::MariaDbOptions;
 use unanimo_participant::ResourceManager;
 use unanimo_sql::Dialect;
 
-use crate::log;
 use crate::mistakes::{self, SECRET};
 use crate::support::{Script, TIMEOUT, World, no, take_lamp, transaction, yes};
 
 #[tokio::test]
 async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
-    log::start();
+    let log = Log::of_process();
     let world = World::new("logged_faults").await;
     let manager = world.reserving().await;
     let (begun, mut number) = (Instant::now(), 0);
     // Other tests share the rate limit.
-    while log::lines(&["statement failed", "dropped_column"]) < 2 {
+    while log.count(&["statement failed", "dropped_column"]) < 2 {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
         for statement in [
             "signal sqlstate '45000' set message_text = 'routine refusal'",
@@ -27,12 +27,13 @@ async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
             no(&manager, number, Script::new(&[statement]).bytes()).await;
         }
     }
-    assert_eq!(log::lines(&["routine refusal"]), 0);
+    assert_eq!(log.count(&["routine refusal"]), 0);
 }
 
 #[tokio::test]
 async fn a_fault_in_the_librarys_own_statement_is_logged() {
     async fn assert_logged(world: &World, manager: &impl ResourceManager, text: &str) {
+        let log = Log::of_process();
         let signal = format!("signal sqlstate 'HY000' set mysql_errno = 1021, message_text = '{text}'");
         world
             .run(&format!(
@@ -40,13 +41,12 @@ async fn a_fault_in_the_librarys_own_statement_is_logged() {
             ))
             .await;
         let (begun, mut number) = (Instant::now(), 0);
-        while log::lines(&["statement failed", text]) == 0 {
+        while log.count(&["statement failed", text]) == 0 {
             assert!(begun.elapsed() < TIMEOUT, "not logged: {text}");
             number += 1;
             no(manager, number, take_lamp()).await;
         }
     }
-    log::start();
     let world = World::new("logged_own_faults").await;
     assert_logged(&world, &world.reserving().await, "no room for a reservation").await;
     let world = World::new("logged_own_faults_xa").await;

@@ -19,8 +19,6 @@ mod holds;
 mod interactive;
 mod journal;
 mod lockout;
-#[path = "../../../../messages/tests/brokers/log.rs"]
-mod log;
 mod logged_faults;
 #[allow(dead_code, reason = "every user of the SQL layer shares this module")]
 #[path = "../../../sql/tests/sql/mistakes.rs"]
@@ -33,8 +31,6 @@ mod reservations;
 mod reserving_processes;
 mod session_state;
 mod settings;
-#[path = "../../../postgres/tests/postgres/silent_proxy.rs"]
-mod silent_proxy;
 mod stray_commits;
 #[path = "../../../suite/mod.rs"]
 mod suite;

@@ -1,18 +1,18 @@
 //! Several processes of a service that uses reservations and has no data folder. The journal is in the
 //! database, and any process may die.
 
-use std::time::Duration;
-
 use tokio::task::JoinHandle;
 use unanimo_client::{Decision, SubmitError};
+use unanimo_harness::eventually;
 use unanimo_mariadb::mysql_async::Conn;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_participant::{Bytes, ParticipantOptions};
 
-pub(crate) use crate::suite::cluster::Process;
 use crate::suite::cluster::{Shop, submit_bytes};
 use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, take_lamp, with_patient_logins};
+
+pub(crate) use crate::suite::cluster::Process;
 
 impl Process {
     /// Starts a process. Returns when it is registered.
@@ -117,18 +117,12 @@ impl Pair {
 
     /// Kills the process that works on the only transaction.
     async fn kill_worker(&mut self) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        loop {
-            let works = |process: &Process| process.participant.statistics().in_flight > 0;
-            if let Some(worker) = self.processes.iter().position(works) {
-                return self.processes.remove(worker).kill();
-            }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "no process has a branch in flight"
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let works = |process: &Process| process.participant.statistics().in_flight > 0;
+        let worker = eventually("a branch in flight", async || {
+            self.processes.iter().position(works)
+        })
+        .await;
+        self.processes.remove(worker).kill();
     }
 
     async fn end(self, lamps: (i64, i64)) {

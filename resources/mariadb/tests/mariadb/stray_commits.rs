@@ -1,10 +1,10 @@
 //! Methods of a reservation that run their own commit, as stored procedures often do.
 
+use unanimo_harness::Log;
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 use unanimo_sql::Dialect;
 
-use crate::log;
 use crate::mistakes::{self, EFFECT, MOVES};
 use crate::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
@@ -175,7 +175,7 @@ async fn a_reserve_that_commits_is_not_retried_after_the_search_for_expired_hold
 
 #[tokio::test]
 async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invites_no_retry() {
-    log::start();
+    let log = Log::of_process();
     let timeout = "signal sqlstate 'HY000' set mysql_errno = 1205";
     for has_folder in [true, false] {
         let world = World::new(&format!("stray_refusal_{has_folder}")).await;
@@ -191,7 +191,7 @@ async fn a_reserve_that_commits_and_then_refuses_reports_no_clean_abort_and_invi
             );
             let id = transaction(number).to_string();
             assert_eq!(
-                log::lines(&["a reserve ended its SQL transaction", &world.name, &id]),
+                log.count(&["a reserve ended its SQL transaction", &world.name, &id]),
                 1
             );
         }

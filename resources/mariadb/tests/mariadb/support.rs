@@ -1,18 +1,14 @@
 //! One server for most tests, with a database for each test.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use metrics_util::debugging::{DebugValue, Snapshotter};
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
 use serde::{Deserialize, Serialize};
 use unanimo_core::{Timestamp, TransactionId};
-use unanimo_harness::{Flavor, MariaDbServer};
+use unanimo_harness::{Flavor, MariaDbServer, fresh_folder};
 use unanimo_mariadb::{
     BoxError, ConnectError, ConnectionError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote,
     Xa, mysql_async,
@@ -21,13 +17,6 @@ use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceError,
 
 /// Long enough for a disk that stalls.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A folder that does not exist.
-pub(crate) fn fresh_folder() -> PathBuf {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    std::env::temp_dir().join(format!("unanimo-mariadb-{}-{number}", std::process::id()))
-}
 
 /// The server of most tests. It ends with this process.
 static SERVER: LazyLock<Mutex<MariaDbServer>> =
@@ -292,11 +281,14 @@ impl World {
 
     /// Waits until a query returns 1.
     pub(crate) async fn wait_until(&self, query: &str) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while self.rows::<i64>(query).await != [1] {
-            assert!(tokio::time::Instant::now() < deadline, "timed out: {query}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        // Not the harness's waiting: tests rely on this limit being shorter than their transactions'
+        // deadlines, whose aborts would also make the query succeed.
+        let polling = async {
+            while self.rows::<i64>(query).await != [1] {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, polling).await.expect(query);
     }
 }
 
@@ -389,42 +381,5 @@ pub(crate) async fn abort(manager: &impl ResourceManager, number: u64, redo: Opt
             Err(ResourceError::Unavailable { .. }) => tokio::task::yield_now().await,
             Err(error) => panic!("{error}"),
         }
-    }
-}
-
-/// Waits until the condition holds for the value of a gauge or counter.
-pub(crate) async fn wait_for(metrics: &Snapshotter, name: &str, holds: impl Fn(f64) -> bool) {
-    wait_for_snapshot(metrics, |gauges| {
-        gauges.get(name).is_some_and(|value| holds(*value))
-    })
-    .await;
-}
-
-/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all
-/// gauges.
-pub(crate) async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
-    wait_for_snapshot(metrics, |gauges| {
-        values
-            .iter()
-            .all(|(name, value)| gauges.get(*name) == Some(value))
-    })
-    .await;
-}
-
-async fn wait_for_snapshot(metrics: &Snapshotter, holds: impl Fn(&BTreeMap<String, f64>) -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        let all = metrics.snapshot().into_vec().into_iter();
-        let gauges = all.filter_map(|(key, _, _, value)| match value {
-            DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
-            DebugValue::Counter(count) => Some((key.key().name().to_owned(), count as f64)),
-            _ => None,
-        });
-        let gauges = gauges.collect();
-        if holds(&gauges) {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {gauges:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

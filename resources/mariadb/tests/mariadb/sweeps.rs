@@ -2,33 +2,31 @@
 
 use std::time::{Duration, Instant};
 
-use metrics_util::debugging::DebuggingRecorder;
+use unanimo_harness::TestMetrics;
 use unanimo_participant::{Preparation, ResourceManager as _};
 
+use crate::per_database::metrics::{wait_for_metric, wait_for_metrics};
 use crate::support::{
-    LOSE_CONNECTION, Script, World, abort, commit, open_xa, start_server, take_lamp, transaction, wait_for,
-    wait_for_all, xa_id, yes,
+    LOSE_CONNECTION, Script, World, abort, commit, open_xa, start_server, take_lamp, transaction, xa_id, yes,
 };
 
 #[tokio::test]
 async fn promise_age_and_lost_promises_are_exported() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("exported").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
     let manager = world.reserving_with(options).await;
     let lost = yes(&manager, 1, take_lamp()).await;
     let redo = yes(&manager, 2, take_lamp()).await;
-    wait_for(&metrics, "unanimo_mariadb_promises", |count| count == 2.0).await;
-    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_mariadb_promises", |count| count == 2.0).await;
+    wait_for_metric(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
         age > 1.0
     })
     .await;
     // A committed promise is not reported as lost.
     commit(&manager, 2, redo).await;
-    wait_for_all(
+    wait_for_metrics(
         &metrics,
         [
             ("unanimo_mariadb_promises", 1.0),
@@ -37,11 +35,11 @@ async fn promise_age_and_lost_promises_are_exported() {
     )
     .await;
     world.run("delete from unanimo_branches where commits = 0").await;
-    wait_for(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 1.0).await;
+    wait_for_metric(&metrics, "unanimo_mariadb_lost_promises", |lost| lost == 1.0).await;
     // After a failed commit the participant reports the branch, until an operator has settled it.
     manager.commit(transaction(1), lost).await.unwrap_err();
     yes(&manager, 3, take_lamp()).await;
-    wait_for_all(
+    wait_for_metrics(
         &metrics,
         [
             ("unanimo_mariadb_promises", 1.0),
@@ -53,9 +51,7 @@ async fn promise_age_and_lost_promises_are_exported() {
 
 #[tokio::test]
 async fn a_reservation_whose_cancel_is_lost_is_reported() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("reappeared").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -67,7 +63,7 @@ async fn a_reservation_whose_cancel_is_lost_is_reported() {
             ("unanimo_mariadb_reappeared_transactions", reappeared),
         ]
     };
-    wait_for_all(&metrics, gauges(0.0)).await;
+    wait_for_metrics(&metrics, gauges(0.0)).await;
     world
         .run("create table replica as select * from unanimo_branches")
         .await;
@@ -75,14 +71,12 @@ async fn a_reservation_whose_cancel_is_lost_is_reported() {
     world
         .run("insert into unanimo_branches select * from replica")
         .await;
-    wait_for_all(&metrics, gauges(1.0)).await;
+    wait_for_metrics(&metrics, gauges(1.0)).await;
 }
 
 #[tokio::test]
 async fn an_xa_branch_whose_rollback_is_lost_is_reported() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let server = start_server(&[]);
     let world = World::at(&server.url(""), "reappeared").await;
     let mut options = world.options();
@@ -96,7 +90,7 @@ async fn an_xa_branch_whose_rollback_is_lost_is_reported() {
             "xa start {id}; insert into sold values ('lamp'); xa end {id}; xa prepare {id}"
         ))
         .await;
-    wait_for(&metrics, "unanimo_mariadb_reappeared_transactions", |count| {
+    wait_for_metric(&metrics, "unanimo_mariadb_reappeared_transactions", |count| {
         count == 1.0
     })
     .await;
@@ -104,9 +98,7 @@ async fn an_xa_branch_whose_rollback_is_lost_is_reported() {
 
 #[tokio::test]
 async fn a_process_that_has_not_started_ends_no_connection_of_the_running_one() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("not_started").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -118,7 +110,7 @@ async fn a_process_that_has_not_started_ends_no_connection_of_the_running_one() 
     };
     let (_waiting, since) = (open_xa(options).await, Instant::now());
     // Both processes sweep many times in a second.
-    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
         age > 1.0 && since.elapsed() > Duration::from_secs(1)
     })
     .await;
@@ -128,9 +120,7 @@ async fn a_process_that_has_not_started_ends_no_connection_of_the_running_one() 
 
 #[tokio::test]
 async fn a_new_promise_with_an_old_id_is_not_reported_as_old() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("old_id_age").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -138,7 +128,7 @@ async fn a_new_promise_with_an_old_id_is_not_reported_as_old() {
     let begun = Instant::now();
     // The transaction ids in these tests have timestamps that are years old.
     yes(&manager, 1, take_lamp()).await;
-    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
         age > 0.0 && age <= begun.elapsed().as_secs_f64()
     })
     .await;
@@ -146,9 +136,7 @@ async fn a_new_promise_with_an_old_id_is_not_reported_as_old() {
 
 #[tokio::test]
 async fn the_sweep_counts_xa_branches_and_aborts_interrupted_ones() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("xa_exported").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -159,7 +147,7 @@ async fn the_sweep_counts_xa_branches_and_aborts_interrupted_ones() {
         Script::new(&["insert into sold values ('lamp')"]).bytes(),
     )
     .await;
-    wait_for(&metrics, "unanimo_mariadb_promises", |count| count == 1.0).await;
+    wait_for_metric(&metrics, "unanimo_mariadb_promises", |count| count == 1.0).await;
     let take = "update stock set free = free - 1 where item = 'lamp'";
     let (interrupted, script) = (manager.clone(), Script::new(&[take, "select sleep(600)"]).bytes());
     let called = tokio::spawn(async move { interrupted.prepare(transaction(2), script).await });
@@ -214,9 +202,7 @@ async fn marks_are_deleted_while_an_xa_branch_is_in_doubt() {
 
 #[tokio::test]
 async fn a_failing_abort_does_not_stop_the_metrics() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("failing_abort").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -232,7 +218,7 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
     manager.prepare(transaction(1), outage.bytes()).await.unwrap_err();
     manager.abort(transaction(1), None).await.unwrap_err();
     let redo = yes(&manager, 2, Script::new(&["set @is_branch = 1"]).bytes()).await;
-    wait_for(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_mariadb_oldest_promise_seconds", |age| {
         age > 0.1
     })
     .await;
@@ -241,9 +227,7 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
 
 #[tokio::test]
 async fn failed_sweeps_are_counted() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("failed_sweeps").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -251,7 +235,7 @@ async fn failed_sweeps_are_counted() {
     manager.prepared().await.unwrap();
     let name = "unanimo_mariadb_failed_sweeps_total";
     yes(&manager, 1, take_lamp()).await;
-    wait_for_all(&metrics, [("unanimo_mariadb_promises", 1.0), (name, 0.0)]).await;
+    wait_for_metrics(&metrics, [("unanimo_mariadb_promises", 1.0), (name, 0.0)]).await;
     world.run("drop table unanimo_branches").await;
-    wait_for(&metrics, name, |count| count > 0.0).await;
+    wait_for_metric(&metrics, name, |count| count > 0.0).await;
 }

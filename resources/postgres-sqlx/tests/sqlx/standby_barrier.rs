@@ -1,11 +1,11 @@
 //! The barrier that follows each commit of sqlx, with a running synchronous standby.
 
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::reservations::take_lamp;
 use crate::suite::holds::{HOUR, id, try_hold};
-use crate::support::{World, fresh_folder, take_seat, transaction, yes};
+use crate::support::{World, take_seat, transaction, yes};
 
 async fn start() -> ([PostgresServer; 2], World) {
     let settings = [

@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::{ResourceError, ResourceManager as _};
 
 use crate::driver::Postgres;
 use crate::reservations::take_lamp;
-use crate::support::{World, commit, connect, fresh_folder, run, take_seat, transaction, yes};
+use crate::support::{World, commit, connect, run, take_seat, transaction, yes};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_server_keeps_its_promises() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_postgres::Client;
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::{Lookup, SharedJournal};
 use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
@@ -16,7 +16,7 @@ use crate::processes::{Process, submit, wait_for_lock};
 use crate::reservations::take_lamp;
 use crate::reserving_processes::start_process;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{Script, TIMEOUT, World, commit, connect, fresh_folder, take_seat, transaction, yes};
+use crate::support::{Script, TIMEOUT, World, commit, connect, take_seat, transaction, yes};
 
 struct Servers {
     primary: PostgresServer,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{interval, timeout};
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::{Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
@@ -14,7 +14,7 @@ use crate::absent_standby::AbsentStandby;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
-use crate::support::{Plan, Script, TIMEOUT, World, commit, fresh_folder, transaction};
+use crate::support::{Plan, Script, TIMEOUT, World, commit, transaction};
 
 const PAUSED: &str = "127.0.0.1:1";
 const LIVE: &str = "127.0.0.1:2";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceManager as _, StopReason};
 use unanimo_postgres::PostgresOptions;
@@ -15,9 +15,7 @@ use crate::absent_standby::AbsentStandby;
 use crate::cluster::Shop;
 use crate::driver::Postgres;
 use crate::processes::{Process, submit, submit_bytes, wait_for_lock, wait_for_prepared};
-use crate::support::{
-    Plan, Plans, Script, TIMEOUT, World, connect, fresh_folder, run, take_seat, transaction,
-};
+use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect, run, take_seat, transaction};
 
 pub(crate) fn seat(number: u32) -> Script {
     Script::new(&[&format!("insert into seats values ({number}, 'a')")])
@@ -296,11 +294,10 @@ async fn assert_later_promise_keeps_record(
     delayed_call: impl Future<Output = ()>,
 ) {
     let (tx, hash) = (transaction(1), RequestHash::NONE);
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while postgres.prepare(tx, take_seat(2)).await.is_err() {
-        assert!(tokio::time::Instant::now() < deadline, "branch still locked");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    retry_until_ok("the branch is unlocked", async || {
+        postgres.prepare(tx, take_seat(2)).await
+    })
+    .await;
     let promised = journal.promise(tx, hash, "other".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
     let unlock = format!("select pg_advisory_unlock({lock})");

@@ -3,20 +3,19 @@
 use std::time::{Duration, Instant};
 
 use unanimo_core::BUSY;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{Log, PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
-use crate::log;
-use crate::support::{Plan, Script, TIMEOUT, World, fresh_folder, no, take_seat, transaction};
+use crate::support::{Plan, Script, TIMEOUT, World, no, take_seat, transaction};
 
 #[tokio::test]
 async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
-    log::start();
+    let log = Log::of_process();
     let world = World::new("logged_faults").await;
     let manager = world.start().await;
     let (begun, mut number) = (Instant::now(), 0);
     // Other tests share the rate limit.
-    while log::lines(&["statement failed", "dropped_column"]) < 2 {
+    while log.count(&["statement failed", "dropped_column"]) < 2 {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
         for statement in [
             "do 'begin raise ''routine refusal''; end'",
@@ -26,19 +25,19 @@ async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
             no(&manager, number, Script::new(&[statement]).bytes()).await;
         }
     }
-    assert_eq!(log::lines(&["routine refusal"]), 0);
+    assert_eq!(log.count(&["routine refusal"]), 0);
 }
 
 #[tokio::test]
 async fn a_fault_in_the_librarys_own_statement_is_logged() {
-    log::start();
+    let log = Log::of_process();
     let world = World::new("logged_own_faults").await;
     let manager = world.reserving().await;
     let fill = "create function fill() returns trigger language plpgsql as 'begin raise disk_full using message = ''no room''; end';
                 create trigger fill before insert on unanimo_reservations execute function fill()";
     world.client.batch_execute(fill).await.unwrap();
     let (begun, mut number) = (Instant::now(), 0);
-    while log::lines(&["statement failed", "no room"]) == 0 {
+    while log.count(&["statement failed", "no room"]) == 0 {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
         number += 1;
         no(&manager, number, Plan::new([&[]; 3]).bytes()).await;
@@ -47,7 +46,7 @@ async fn a_fault_in_the_librarys_own_statement_is_logged() {
 
 #[tokio::test]
 async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() {
-    log::start();
+    let log = Log::of_process();
     let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
     let mut world = World::at(&server.url("postgres"), "without_slots").await;
     let manager = world.start().await;
@@ -56,7 +55,7 @@ async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() 
     // The login lets the pools notice their closed connections.
     world.client = crate::support::connect(&world.url).await;
     let (begun, mut number) = (Instant::now(), 0);
-    while number == 0 || log::lines(&["statement failed", "prepared transactions are disabled"]) == 0 {
+    while number == 0 || log.count(&["statement failed", "prepared transactions are disabled"]) == 0 {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
         number += 1;
         let reason = no(&manager, number, take_seat(1)).await;
@@ -70,13 +69,13 @@ async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() 
 
 #[tokio::test]
 async fn a_timeout_between_two_statements_is_logged() {
-    log::start();
+    let log = Log::of_process();
     let world = World::new("logged_timeout").await;
     let manager = world.start().await;
     let operation = Script::new(&["set local idle_in_transaction_session_timeout = 1"]).bytes();
     manager.prepare(transaction(1), operation).await.unwrap();
     let (begun, mut polls) = (Instant::now(), tokio::time::interval(Duration::from_millis(10)));
-    while log::lines(&[
+    while log.count(&[
         "WARN",
         "rolled back an open transaction",
         "idle-in-transaction timeout",

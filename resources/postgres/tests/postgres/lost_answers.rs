@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, ResourceManager};
 use unanimo_postgres::PostgresOptions;
@@ -14,7 +14,7 @@ use unanimo_postgres::PostgresOptions;
 use crate::cancelled_waits::try_vote;
 use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
-use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
+use crate::support::{World, commit, take_seat, transaction, yes};
 
 /// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a
 /// reservation.

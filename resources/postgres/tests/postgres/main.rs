@@ -20,8 +20,6 @@ mod hot_rows;
 mod interactive_processes;
 mod journal;
 mod lockout;
-#[path = "../../../../messages/tests/brokers/log.rs"]
-mod log;
 mod logged_faults;
 mod lost_answers;
 mod lost_cluster;
@@ -37,7 +35,6 @@ mod reads_after_commit;
 mod records;
 mod reserving_processes;
 mod settings;
-mod silent_proxy;
 mod silent_servers;
 mod staging_copies;
 mod sweeps;

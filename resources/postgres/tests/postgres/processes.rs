@@ -1,16 +1,16 @@
 //! Several processes of a service without a data folder. The journal is in the database, and any process may
 //! die.
 
-use std::time::Duration;
-
 use tokio::task::JoinHandle;
 use unanimo_client::{Decision, SubmitError};
+use unanimo_harness::eventually;
 use unanimo_participant::{ParticipantOptions, ResourceManager};
 use unanimo_postgres::{Postgres, PostgresOptions};
 
 use crate::suite::cluster::Shop;
-pub(crate) use crate::suite::cluster::{Process, submit_bytes};
 use crate::support::{Plan, Script, TIMEOUT, World, run};
+
+pub(crate) use crate::suite::cluster::{Process, submit_bytes};
 
 impl Process {
     /// Starts a process, and waits until the cluster has registered it.
@@ -148,18 +148,12 @@ impl Pair {
 
     /// Kills the process that works on the only transaction.
     async fn kill_worker(&mut self) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        loop {
-            let works = |process: &Process| process.participant.statistics().in_flight > 0;
-            if let Some(worker) = self.processes.iter().position(works) {
-                return self.processes.remove(worker).kill();
-            }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "no process has a branch in flight"
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let works = |process: &Process| process.participant.statistics().in_flight > 0;
+        let worker = eventually("a branch in flight", async || {
+            self.processes.iter().position(works)
+        })
+        .await;
+        self.processes.remove(worker).kill();
     }
 
     async fn expect_commit(self, submitted: JoinHandle<Result<Decision, SubmitError>>, seats: u32) {

@@ -2,22 +2,19 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join, join_all, select_all};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
 use crate::absent_standby::AbsentStandby;
 use crate::driver::Postgres;
-use crate::support::{
-    Plan, Plans, TIMEOUT, World, connect, fresh_folder, journal_of, no, take_seat, transaction,
-};
+use crate::support::{Plan, Plans, TIMEOUT, World, connect, journal_of, no, take_seat, transaction};
 use crate::unused_records::Service;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,11 +135,10 @@ async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alo
     let (records, other_records) = (journal_of(&one).await, journal_of(&other).await);
     let (tx, hash) = (transaction(1), RequestHash::NONE);
     one.prepare(tx, Bytes::from_static(b"1")).await.unwrap();
-    let deadline = Instant::now() + TIMEOUT;
-    while other.prepare(tx, take_seat(2)).await.is_err() {
-        assert!(Instant::now() < deadline, "branch still locked");
-        sleep(Duration::from_millis(5)).await;
-    }
+    retry_until_ok("the branch is unlocked", async || {
+        other.prepare(tx, take_seat(2)).await
+    })
+    .await;
     let promised = other_records.promise(tx, hash, "other".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
     let refused = records.promise(tx, hash, "one".into()).await;

@@ -4,18 +4,16 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{Log, PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{ConnectError, PostgresOptions, ServerError};
 use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
-use crate::log;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::support::{
-    CONNECTIONS, Plans, Script, TIMEOUT, World, commit, connect, fresh_folder, no, server_url, take_seat,
-    transaction, yes,
+    CONNECTIONS, Plans, Script, TIMEOUT, World, commit, connect, no, server_url, take_seat, transaction, yes,
 };
 
 async fn connect_error(options: PostgresOptions) -> ConnectError {
@@ -171,7 +169,7 @@ async fn reserved_connections_count_in_the_check_and_in_its_remedy() {
 
 #[tokio::test]
 async fn holds_warn_if_their_connections_exceed_a_limit() {
-    log::start();
+    let log = Log::of_process();
     let world = World::new("hold_limit").await;
     let role =
         "create role hold_limit login connection limit 40; grant all on schema hold_limit to hold_limit";
@@ -181,7 +179,7 @@ async fn holds_warn_if_their_connections_exceed_a_limit() {
     let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
     manager.holds().await.unwrap();
     assert_eq!(
-        log::lines(&["may open 50 connections", "alter role hold_limit"]),
+        log.count(&["may open 50 connections", "alter role hold_limit"]),
         1
     );
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use tokio::net::TcpSocket;
 use tokio::time::{advance, pause};
+use unanimo_harness::Proxy;
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::Postgres;
 
-use crate::silent_proxy::SilentProxy;
+use crate::per_database::silence_for_a_minute;
 use crate::support::{TIMEOUT, World, commit, take_seat, transaction, yes};
 
 #[tokio::test]
@@ -48,11 +49,12 @@ async fn an_unreachable_host_does_not_hide_the_error_of_another() {
 #[tokio::test]
 async fn dead_idle_connections_fail_no_operation() {
     let world = World::new("dead_idle").await;
-    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
-    options.url.clone_from(&proxy.url);
+    let (proxy, url) = Proxy::for_url(&world.url).await;
+    let mut options = world.options();
+    options.url = url;
     let postgres = world.start_with(options).await;
     commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
-    proxy.silence_for_a_minute().await;
+    silence_for_a_minute(&proxy).await;
     commit(&postgres, 2, yes(&postgres, 2, take_seat(2)).await).await;
     assert_eq!(world.taken().await, [1, 2]);
 }
@@ -60,15 +62,16 @@ async fn dead_idle_connections_fail_no_operation() {
 #[tokio::test]
 async fn a_begin_without_a_reply_is_not_reported_as_a_slow_operation() {
     let world = World::new("silent_begin").await;
-    let (proxy, mut options) = (SilentProxy::start(&world.url).await, world.options());
-    options.url.clone_from(&proxy.url);
+    let (proxy, url) = Proxy::for_url(&world.url).await;
+    let mut options = world.options();
+    options.url = url;
     let postgres = world.start_with(options).await;
     // Returns a connection to the pool, so that the next operation needs neither a login nor a probe.
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
     postgres.abort(transaction(1), None).await.unwrap();
     let mut preparing = Box::pin(postgres.prepare(transaction(2), take_seat(2)));
     assert!(preparing.as_mut().now_or_never().is_none());
-    proxy.silence_for_a_minute().await;
+    silence_for_a_minute(&proxy).await;
     let error = preparing.await.unwrap_err().to_string();
     assert!(error.contains("did not begin the SQL transaction"), "{error}");
 }

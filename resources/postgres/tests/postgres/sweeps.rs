@@ -1,80 +1,38 @@
 //! The periodic sweep for lost and orphaned transactions.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 use unanimo_core::RequestHash;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, TestMetrics, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
 use crate::driver::Postgres;
 use crate::interruptions::{IS_WAITING, add_slow_trigger, hold_preparing, resume_preparing};
 use crate::journal::start_registered;
+use crate::per_database::metrics::{wait_for_metric, wait_for_metrics};
 use crate::reservations::take_lamp;
-use crate::support::{
-    Plan, Plans, Script, TIMEOUT, World, commit, fresh_folder, take_seat, transaction, vote, yes,
-};
-
-/// Waits until the condition holds for the value of a gauge or counter.
-async fn wait_for(metrics: &Snapshotter, name: &str, condition: impl Fn(f64) -> bool) {
-    wait_for_snapshot(metrics, |gauges| {
-        gauges.get(name).is_some_and(|value| condition(*value))
-    })
-    .await;
-}
-
-/// Waits until one snapshot has these values. A zero alone proves nothing, because a snapshot resets all
-/// gauges.
-async fn wait_for_all(metrics: &Snapshotter, values: [(&str, f64); 2]) {
-    wait_for_snapshot(metrics, |gauges| {
-        values
-            .iter()
-            .all(|(name, value)| gauges.get(*name) == Some(value))
-    })
-    .await;
-}
-
-async fn wait_for_snapshot(metrics: &Snapshotter, condition: impl Fn(&BTreeMap<String, f64>) -> bool) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        let all = metrics.snapshot().into_vec().into_iter();
-        let gauges = all.filter_map(|(key, _, _, value)| match value {
-            DebugValue::Gauge(value) => Some((key.key().name().to_owned(), value.into_inner())),
-            DebugValue::Counter(count) => Some((key.key().name().to_owned(), count as f64)),
-            _ => None,
-        });
-        let gauges = gauges.collect();
-        if condition(&gauges) {
-            return;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {gauges:?}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
+use crate::support::{Plan, Plans, Script, World, commit, take_seat, transaction, vote, yes};
 
 #[tokio::test]
 async fn promise_age_and_lost_promises_are_exported() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("exported").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
     let postgres = world.start_with(options).await;
     yes(&postgres, 1, take_seat(1)).await;
     let redo = yes(&postgres, 2, take_seat(2)).await;
-    wait_for(&metrics, "unanimo_postgres_prepared_transactions", |count| {
+    wait_for_metric(&metrics, "unanimo_postgres_prepared_transactions", |count| {
         count == 2.0
     })
     .await;
-    wait_for(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
         age > 0.1
     })
     .await;
     // A committed promise is not reported as lost.
     commit(&postgres, 2, redo).await;
-    wait_for_all(
+    wait_for_metrics(
         &metrics,
         [
             ("unanimo_postgres_prepared_transactions", 1.0),
@@ -86,14 +44,12 @@ async fn promise_age_and_lost_promises_are_exported() {
     let gid: String = world.client.query_one(gid, &[]).await.unwrap().get(0);
     let by_hand = format!("rollback prepared '{gid}'");
     world.client.batch_execute(&by_hand).await.unwrap();
-    wait_for(&metrics, "unanimo_postgres_lost_promises", |lost| lost == 1.0).await;
+    wait_for_metric(&metrics, "unanimo_postgres_lost_promises", |lost| lost == 1.0).await;
 }
 
 #[tokio::test]
 async fn a_prepared_transaction_without_a_record_is_exported() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("unrecorded").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -110,7 +66,7 @@ async fn a_prepared_transaction_without_a_record_is_exported() {
     );
     world.client.batch_execute(&delete).await.unwrap();
     let is_one = |count| count == 1.0;
-    wait_for(&metrics, "unanimo_postgres_reappeared_transactions", is_one).await;
+    wait_for_metric(&metrics, "unanimo_postgres_reappeared_transactions", is_one).await;
 }
 
 #[tokio::test]
@@ -167,9 +123,7 @@ async fn marks_are_deleted_unless_a_confirmation_may_be_retried() {
 
 #[tokio::test]
 async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("sweeps").await;
     add_slow_trigger(&world).await;
     let mut options = world.options();
@@ -200,7 +154,7 @@ async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
     );
     world.client.batch_execute(&reappeared).await.unwrap();
     let is_exported = |value| value == 1.0;
-    wait_for(&metrics, "unanimo_postgres_reappeared_transactions", is_exported).await;
+    wait_for_metric(&metrics, "unanimo_postgres_reappeared_transactions", is_exported).await;
     let mut kept = postgres.prepared().await.unwrap();
     kept.sort();
     assert_eq!(kept, [1, 2, 4].map(transaction));
@@ -208,9 +162,7 @@ async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
 
 #[tokio::test]
 async fn a_failing_abort_does_not_stop_the_metrics() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
     let world = World::at(&server.url("postgres"), "failing_abort").await;
     let user = "create role service login; grant all on schema failing_abort to service; grant all on seats to service";
@@ -228,7 +180,7 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
         .unwrap_err();
     postgres.abort(transaction(1), None).await.unwrap_err();
     yes(&postgres, 2, take_seat(2)).await;
-    wait_for(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
+    wait_for_metric(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
         age > 0.1
     })
     .await;
@@ -236,9 +188,7 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
 
 #[tokio::test]
 async fn failed_sweeps_are_counted() {
-    let recorder = DebuggingRecorder::new();
-    let metrics = recorder.snapshotter();
-    let _installed = metrics::set_default_local_recorder(&recorder);
+    let metrics = TestMetrics::start("");
     let world = World::new("failed_sweeps").await;
     let mut options = world.options();
     options.sweep_pause = Duration::from_millis(10);
@@ -246,7 +196,7 @@ async fn failed_sweeps_are_counted() {
     manager.prepared().await.unwrap();
     let name = "unanimo_postgres_failed_sweeps_total";
     yes(&manager, 1, Plan::new([&[], &[], &[]]).bytes()).await;
-    wait_for_all(
+    wait_for_metrics(
         &metrics,
         [("unanimo_postgres_prepared_transactions", 1.0), (name, 0.0)],
     )
@@ -256,5 +206,5 @@ async fn failed_sweeps_are_counted() {
         .batch_execute("drop table unanimo_reservations")
         .await
         .unwrap();
-    wait_for(&metrics, name, |count| count > 0.0).await;
+    wait_for_metric(&metrics, name, |count| count > 0.0).await;
 }

@@ -1,10 +1,9 @@
 //! The explanations of `unanimo why` for services on PostgreSQL, and the lock holders that they name.
 
-use std::time::Duration;
-
 use serde_json::Value;
 use unanimo_client::{Decision, Operation};
 use unanimo_coordinator::ClusterOperator;
+use unanimo_harness::retry_until_ok;
 use unanimo_participant::{LockHolder, ParticipantId, ResourceManager as _, TransactionId};
 
 use crate::cluster::Shop;
@@ -18,16 +17,15 @@ async fn wait_for_explanation(
     transaction: TransactionId,
     is_expected: impl Fn(&Value) -> bool,
 ) -> String {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
+    retry_until_ok("the expected explanation", async || {
         let explained = operator.why(transaction).await;
         let explanation = explained.map_or_else(|error| error.to_string(), |explained| explained.json());
-        if serde_json::from_str::<Value>(&explanation).is_ok_and(|explanation| is_expected(&explanation)) {
-            return explanation;
+        match serde_json::from_str::<Value>(&explanation).is_ok_and(|parsed| is_expected(&parsed)) {
+            true => Ok(explanation),
+            false => Err(explanation),
         }
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {explanation}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    })
+    .await
 }
 
 /// An operation that changes a seat.

@@ -2,11 +2,11 @@
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use unanimo_harness::MariaDbServer;
+use unanimo_harness::{MariaDbServer, fresh_folder};
 use unanimo_sql::Dialect;
 use unanimo_sql::schema::{BINDINGS, HOLDS, JOURNAL, OUTBOX, SAGAS, TableError, check, prepare};
 
-use crate::world::{TIMEOUT, World, all_groups, folder, on_both_databases};
+use crate::world::{TIMEOUT, World, all_groups, on_both_databases};
 
 on_both_databases![
     the_released_tables_are_adopted_with_their_rows,
@@ -170,7 +170,7 @@ async fn adoption_does_not_wait_for_a_branch_in_doubt(dialect: Dialect) {
 #[tokio::test]
 async fn adoption_does_not_wait_for_a_backup_that_blocks_ddl() {
     // The lock is that of the whole server.
-    let server = MariaDbServer::start(&folder("backup"), &[]).unwrap();
+    let server = MariaDbServer::start(&fresh_folder(), &[]).unwrap();
     let mut world = World::at(&server.url("main"), Dialect::MariaDb, "backed_up").await;
     world.create_released_tables().await;
     let mut backup = world.connect().await;

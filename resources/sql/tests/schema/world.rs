@@ -1,13 +1,12 @@
 //! A database for each test, on servers that the tests share.
 
-use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio_postgres::{Client, NoTls};
-use unanimo_harness::{MariaDbServer, PostgresServer};
+use unanimo_harness::{MariaDbServer, PostgresServer, fresh_folder};
 use unanimo_sql::schema::{CONSUMER, Catalog, HTTP, OUTBOX, PARTICIPANT, SAGAS};
 use unanimo_sql::{BoxError, Dialect, Schema, Sql, Value};
 
@@ -17,14 +16,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Both servers end with this process.
 static POSTGRES: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {
     let settings = [("max_prepared_transactions", "4"), ("fsync", "off")];
-    Mutex::new(PostgresServer::start(&folder("postgres"), &settings).unwrap())
+    Mutex::new(PostgresServer::start(&fresh_folder(), &settings).unwrap())
 });
 static MARIADB: LazyLock<Mutex<MariaDbServer>> =
-    LazyLock::new(|| Mutex::new(MariaDbServer::start(&folder("mariadb"), &[]).unwrap()));
-
-pub(crate) fn folder(server: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("unanimo-schema-{server}-{}", std::process::id()))
-}
+    LazyLock::new(|| Mutex::new(MariaDbServer::start(&fresh_folder(), &[]).unwrap()));
 
 /// Runs each of these functions as a test on each database.
 macro_rules! on_both_databases {

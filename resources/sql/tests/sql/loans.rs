@@ -1,9 +1,11 @@
 //! A lent transaction is safe from ordinary mistakes.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock, Mutex};
 
 use mysql_async::prelude::Queryable as _;
-use unanimo_harness::PgBouncerServer;
+use unanimo_harness::{
+    MariaDbServer, PATIENCE, PgBouncerServer, PostgresServer, fresh_folder, retry_until_ok,
+};
 use unanimo_sql::loan::{Isolation, Lender};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{
@@ -11,7 +13,23 @@ use unanimo_sql::{
 };
 
 use crate::mistakes::{EFFECT, Ending, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
-use crate::servers::{TIMEOUT, connect_with_retry, folder, url};
+
+/// The tests share both servers, which end with this process.
+static POSTGRES: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {
+    let settings = [("max_prepared_transactions", "200")];
+    Mutex::new(PostgresServer::start(&fresh_folder(), &settings).unwrap())
+});
+static MARIADB: LazyLock<Mutex<MariaDbServer>> =
+    LazyLock::new(|| Mutex::new(MariaDbServer::start(&fresh_folder(), &[]).unwrap()));
+
+/// The connection string of a database, which may not exist yet.
+async fn url(dialect: Dialect, database: &'static str) -> String {
+    let url = tokio::task::spawn_blocking(move || match dialect {
+        Dialect::Postgres => POSTGRES.lock().unwrap().url(database),
+        Dialect::MariaDb => MARIADB.lock().unwrap().url(database),
+    });
+    url.await.unwrap()
+}
 
 /// Creates a database with the tables of the mistakes, and returns its connection string.
 async fn create(dialect: Dialect, name: &'static str) -> String {
@@ -22,7 +40,7 @@ async fn create(dialect: Dialect, name: &'static str) -> String {
             sql.batch_execute(&statements).await.unwrap();
         } else {
             let database = mariadb(&url);
-            let mut sql = connect_with_retry(|| database.connect()).await.unwrap();
+            let mut sql = retry_until_ok("a login", async || database.connect().await).await;
             sql.query_drop(statements).await.unwrap();
         }
         url
@@ -54,7 +72,7 @@ async fn assert_safe_from(database: impl Database, name: &str, is_prevented: fn(
     let mut other = database.connect().await.unwrap();
     let dialect = other.dialect();
     let mut moves = async || other.query(MOVES, &[]).await.unwrap()[0].integer(0);
-    let lender = Lender::new(database, 1, TIMEOUT);
+    let lender = Lender::new(database, 1, PATIENCE);
     let begin = async || lender.begin(Isolation::Default).await.unwrap();
 
     let mut expected = 0;
@@ -112,12 +130,8 @@ async fn behind_a_pooler() {
     let url = create(Dialect::Postgres, "pooled").await;
     let port = url.parse::<tokio_postgres::Config>().unwrap().get_ports()[0];
     let settings = [("pool_mode", "transaction"), ("default_pool_size", "1")];
-    let pooler = PgBouncerServer::start(
-        &folder("pooler"),
-        &format!("port={port} user=postgres"),
-        &settings,
-    )
-    .unwrap();
+    let pooler =
+        PgBouncerServer::start(&fresh_folder(), &format!("port={port} user=postgres"), &settings).unwrap();
     let url = format!("postgres://postgres@{}/pooled", pooler.address());
     let is_prevented = |ending: &Ending| ["commit", "select 1 / 0"].contains(&ending.statements[0]);
     assert_safe_from(postgres(&url).await, "pooled", is_prevented).await;
@@ -165,7 +179,7 @@ async fn the_session_user_of_a_pools_hook_is_restored() {
         let switching = sqlx::Executor::execute(sql, "set session authorization hook_user");
         Box::pin(async { switching.await.map(drop) })
     });
-    let lender = Lender::new(pool.connect(&url).await.unwrap(), 1, TIMEOUT);
+    let lender = Lender::new(pool.connect(&url).await.unwrap(), 1, PATIENCE);
     for _ in 0..2 {
         let mut loan = lender.begin(Isolation::Default).await.unwrap();
         let rows = loan.lend().query("select current_user::text", &[]).await.unwrap();
@@ -177,7 +191,7 @@ async fn the_session_user_of_a_pools_hook_is_restored() {
 #[tokio::test]
 async fn a_raised_level_of_durability_holds_for_its_commit_alone() {
     let url = create(Dialect::Postgres, "raised_level").await;
-    let lender = Lender::new(postgres(&url).await, 1, TIMEOUT);
+    let lender = Lender::new(postgres(&url).await, 1, PATIENCE);
     for (statement, expected) in [
         ("set synchronous_commit = remote_apply", "remote_apply"),
         ("select 1", "on"),
@@ -222,7 +236,7 @@ async fn a_deferred_trigger_sees_the_settings_of_its_own_borrower() {
                    $$ begin insert into public.cards values (1, current_setting('app.tenant')); return null; end $$; \
                    create constraint trigger note after insert on moves deferrable initially deferred for each row execute function note()";
     other.batch_execute(trigger).await.unwrap();
-    let mut loan = Lender::new(database, 1, TIMEOUT)
+    let mut loan = Lender::new(database, 1, PATIENCE)
         .begin(Isolation::Default)
         .await
         .unwrap();
@@ -246,7 +260,7 @@ async fn a_database_that_an_administrator_has_made_read_only_lends_nothing() {
         .await
         .unwrap();
     assert!(
-        Lender::new(database, 1, TIMEOUT)
+        Lender::new(database, 1, PATIENCE)
             .begin(Isolation::Default)
             .await
             .is_err()

@@ -4,6 +4,3 @@
 
 mod loans;
 mod mistakes;
-#[allow(dead_code, reason = "the tests of messages share this module")]
-#[path = "../../../../messages/tests/messages/servers.rs"]
-mod servers;

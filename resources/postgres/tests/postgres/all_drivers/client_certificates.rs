@@ -3,13 +3,13 @@
 use std::fs;
 
 use unanimo_core::error_chain;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::PostgresOptions;
 use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
-use crate::support::{World, commit, fresh_folder, take_seat, transaction, yes};
+use crate::support::{World, commit, take_seat, transaction, yes};
 
 /// The role is named like the subject of `client.crt`.
 async fn start_server() -> (PostgresServer, World) {

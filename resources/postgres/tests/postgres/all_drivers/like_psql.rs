@@ -4,13 +4,13 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
-use unanimo_harness::{PostgresServer, rerun_test};
+use unanimo_harness::{PostgresServer, fresh_folder, rerun_test};
 use unanimo_participant::{ParticipantOptions, ResourceManager as _};
 use unanimo_postgres::PostgresOptions;
 use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
-use crate::support::{Plan, Plans, TIMEOUT, World, commit, fresh_folder, yes};
+use crate::support::{Plan, Plans, TIMEOUT, World, commit, yes};
 
 /// Tells a child process what to expect: `login`, or a part of the error.
 const EXPECTED: &str = "EXPECTED_LOGIN";

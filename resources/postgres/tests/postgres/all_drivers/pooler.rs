@@ -1,9 +1,7 @@
 //! PgBouncer between a service and its database.
 
 use futures::future::join_all;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use unanimo_harness::{PgBouncerServer, PortBlock};
+use unanimo_harness::{PgBouncerServer, PortBlock, Proxy, ProxyOptions};
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::HoldId;
 
@@ -201,13 +199,8 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     // The open branch occupies the connection that was opened at the start.
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
 
-    let host = TcpListener::bind(first).await.unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = host.accept().await {
-            let mut server = TcpStream::connect(&address).await.unwrap();
-            tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
-        }
-    });
+    let listen = Some(first);
+    Proxy::start_with(&address, ProxyOptions { listen, tls: None }).await;
     let refused = postgres.prepare(transaction(2), take_seat(2)).await;
     let error = refused.unwrap_err().to_string();
     assert!(error.contains("leads to a pooler"), "{error}");

@@ -1,14 +1,12 @@
 //! One server for most tests, with a schema for each test.
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 use unanimo_core::{Timestamp, TransactionId};
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, PostgresOptions, Reservation, Vote};
@@ -22,13 +20,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const SLOTS: usize = 400;
 /// The common server's `max_connections`.
 pub(crate) const CONNECTIONS: usize = 300;
-
-/// A path that does not exist yet, below a folder that the server's user can reach.
-pub(crate) fn fresh_folder() -> PathBuf {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    std::env::temp_dir().join(format!("unanimo-postgres-{}-{number}", std::process::id()))
-}
 
 /// The server of most tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {
@@ -229,11 +220,14 @@ impl World {
 
     /// Waits until a query returns true.
     pub(crate) async fn wait_until(&self, query: &str) {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        while !self.client.query_one(query, &[]).await.unwrap().get::<_, bool>(0) {
-            assert!(tokio::time::Instant::now() < deadline, "timed out: {query}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        // Not the harness's waiting: tests rely on this limit being shorter than their transactions'
+        // deadlines, whose aborts would also make the query succeed.
+        let polling = async {
+            while !self.client.query_one(query, &[]).await.unwrap().get::<_, bool>(0) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, polling).await.expect(query);
     }
 }
 

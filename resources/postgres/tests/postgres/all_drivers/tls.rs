@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::{Instant, interval};
-use unanimo_harness::{PostgresServer, rerun_test};
+use unanimo_harness::{PostgresServer, fresh_folder, rerun_test};
 use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{Driver as _, Roots, Trust};
 use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
-use crate::support::{Plan, Plans, SERVER, TIMEOUT, World, fresh_folder, yes};
+use crate::support::{Plan, Plans, SERVER, TIMEOUT, World, yes};
 
 /// The variable that passes the server to a child process with its own system trust store.
 const SERVER_URL: &str = "TLS_SERVER_URL";
