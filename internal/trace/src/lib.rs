@@ -31,7 +31,6 @@ use std::fmt::Display;
 use std::pin::Pin;
 
 pub use context::TraceContext;
-#[doc(hidden)]
 pub use failure_log::FailureLog;
 #[cfg(not(feature = "otlp"))]
 pub use passing::Span;
