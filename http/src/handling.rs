@@ -20,9 +20,8 @@ use unanimo_core::participant::Backoff;
 use unanimo_messages::{BoxError, Database};
 use unanimo_sql::loan::{Loan, LoanError, is_refused_data};
 
-use crate::caller::Caller;
 use crate::cipher::CipherError;
-use crate::identity::{CallerKey, Identity};
+use crate::identity::{Caller, CallerKey, Identity};
 use crate::options::IdempotencyOptions;
 use crate::refusal::Refusal;
 use crate::request_locks::RequestLocks;

@@ -1,5 +1,6 @@
 //! The identity of a request: its caller, its key and its content.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::request::Parts;
@@ -10,7 +11,6 @@ use unanimo_core::IdempotencyKey;
 use unanimo_messages::border::to_micros;
 use uuid::Uuid;
 
-use crate::caller::Caller;
 use crate::cipher::Cipher;
 use crate::fingerprint::Fingerprint;
 use crate::refusal::Refusal;
@@ -121,6 +121,49 @@ pub(crate) fn hash<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Output<Sha256> 
         hash.update(part);
     }
     hash.finalize()
+}
+
+/// Identifies callers. Each caller has its own keys, so two callers may choose the same key.
+#[derive(Clone)]
+pub struct Caller(CallerKind);
+
+#[derive(Clone)]
+enum CallerKind {
+    Anonymous,
+    Named(Arc<NameFunction>),
+}
+
+type NameFunction = dyn Fn(&Parts) -> Option<String> + Send + Sync;
+
+impl Caller {
+    /// Identifies callers by name. The name has to be authenticated, for example by an outer layer that adds
+    /// it as an extension. A request without a name is refused.
+    ///
+    /// ```
+    /// # use unanimo_http::Caller;
+    /// #[derive(Clone)]
+    /// struct Account(String);
+    ///
+    /// let caller = Caller::new(|request| Some(request.extensions.get::<Account>()?.0.clone()));
+    /// ```
+    pub fn new(name: impl Fn(&Parts) -> Option<String> + Send + Sync + 'static) -> Self {
+        Self(CallerKind::Named(Arc::new(name)))
+    }
+
+    /// All callers share one key space, so a caller that guesses the key and the content of another caller's
+    /// request gets its response. Use this only with random keys, or if callers trust each other.
+    pub fn anonymous() -> Self {
+        Self(CallerKind::Anonymous)
+    }
+
+    /// The caller's name: empty if callers are anonymous, and `None` if a name is required but the request
+    /// has none.
+    pub(crate) fn name(&self, request: &Parts) -> Option<String> {
+        match &self.0 {
+            CallerKind::Anonymous => Some(String::new()),
+            CallerKind::Named(name) => name(request).filter(|name| !name.is_empty()),
+        }
+    }
 }
 
 #[cfg(test)]

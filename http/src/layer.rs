@@ -11,8 +11,8 @@ use http::{Request, Response};
 use tower::{Layer, Service};
 use unanimo_messages::{BoxError, Database};
 
-use crate::caller::Caller;
 use crate::handling::{Failure, RequestHandler};
+use crate::identity::Caller;
 use crate::options::IdempotencyOptions;
 
 /// Runs each request once, and replays the stored response to its retries. Requests with a safe method, such

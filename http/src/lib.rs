@@ -3,7 +3,6 @@
 //!
 //! The readme is the manual.
 
-mod caller;
 mod cipher;
 mod fingerprint;
 mod handling;
@@ -14,14 +13,13 @@ mod refusal;
 mod request_locks;
 mod request_log;
 mod response;
-mod schema;
 mod store;
 mod transaction;
 
-pub use caller::Caller;
+pub use identity::Caller;
 pub use layer::{Idempotency, IdempotencyService};
 pub use options::IdempotencyOptions;
-pub use schema::{create_tables, tables};
+pub use store::{create_tables, tables};
 pub use transaction::{NoTransaction, Transaction};
 pub use unanimo_core::IdempotencyKey;
 pub use unanimo_messages::{BoxError, Connection, Database, Dialect};

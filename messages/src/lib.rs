@@ -9,7 +9,6 @@
 
 #[cfg(feature = "broker")]
 pub mod broker;
-mod causes;
 mod cloud_events;
 mod consumer;
 mod copied_tables;
@@ -21,7 +20,6 @@ mod inbox;
 #[path = "../tests/brokers/log.rs"]
 mod log;
 mod message;
-mod offset;
 mod outage;
 mod outbox;
 mod publisher;
@@ -30,7 +28,6 @@ mod raw_message;
 mod relay;
 #[cfg(feature = "sagas")]
 pub mod saga;
-mod schema;
 mod subscriber;
 
 /// For the project's other crates.
@@ -44,19 +41,17 @@ pub mod border {
 }
 
 pub use bytes::Bytes;
-pub use consumer::{Consumer, ConsumerOptions, MessageHandler};
+pub use consumer::{Consumer, ConsumerOptions, MessageHandler, consumer_tables, create_consumer_tables};
 pub use dead_letters::{DeadLetter, DeadLetterError, DeadLetters};
 #[cfg(feature = "transactions")]
 pub use inbox::HANDLED;
 pub use inbox::{Inbox, Mark, OffsetStore};
-pub use message::Message;
-pub use offset::Offset;
+pub use message::{Message, Offset};
 pub use outbox::{Event, EventWithHeaders, MAX_CHARACTERS, MAX_PAYLOAD, Outbox, SendError};
 pub use publisher::{PublishError, Publisher};
 pub use raw_message::RawMessage;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 pub use relay::{Refusals, RefusedMessage, Relay, RelayError, RelayOptions};
-pub use schema::{consumer_tables, create_consumer_tables};
 pub use subscriber::{Delivery, SubscribeError, Subscriber, Unreadable};
 pub use unanimo_sql::{BoxError, Column, Connection, Database, Dialect, Row, Sql, Value};
 #[cfg(feature = "tokio-postgres")]

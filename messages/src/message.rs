@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-
-use crate::offset::Offset;
+use serde::{Deserialize, Serialize};
 
 /// A message. Brokers carry its fields as CloudEvents headers in binary mode, so consumers without this
 /// library can read them.
@@ -57,4 +56,17 @@ impl Default for Message {
             payload: Bytes::new(),
         }
     }
+}
+
+/// The position of a delivery in a partition, which [`Inbox::once`](crate::Inbox::once) stores with the
+/// message's effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offset {
+    /// Only this consumer's inbox stores the offset: a handler may mark the message in other inboxes, too.
+    pub(crate) consumer: String,
+    pub(crate) log: String,
+    /// The offset after the previous message. Offsets have gaps, for example after a compaction of the log.
+    pub(crate) from: i64,
+    /// The offset after this message.
+    pub(crate) next: i64,
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Value};
 use unanimo_sql::loan::{Isolation, Lender, Loan};
 use unanimo_sql::schema::{HTTP, Schema};
-use unanimo_sql::with_default_timeout;
+use unanimo_sql::{Sql, with_default_timeout};
 
 use crate::cipher::CipherError;
 use crate::identity::{Identity, KeyId};
@@ -205,4 +205,19 @@ enum KeyState {
         received: i64,
     },
     Held,
+}
+
+/// The tables, as SQL for a migration. The layer finds them by the connection's `search_path` (PostgreSQL) or
+/// in its database (MariaDB).
+pub fn tables(dialect: Dialect) -> String {
+    HTTP.script(dialect)
+}
+
+/// Creates or migrates the tables. Several processes may call this concurrently.
+///
+/// # Errors
+///
+/// The role lacks the privilege to create tables: run [`tables`] as another role.
+pub async fn create_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
+    HTTP.create(sql).await
 }

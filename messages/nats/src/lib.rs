@@ -34,15 +34,14 @@
 mod consumer;
 mod credentials;
 mod headers;
+mod lease;
 mod loss;
 mod options;
-mod order;
 mod publisher;
 mod reader;
 mod request;
 mod session;
 mod source;
-mod stall;
 mod stream;
 mod subscriber;
 

@@ -7,23 +7,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_nats::jetstream::AckKind;
+use async_nats::StatusCode;
 use async_nats::jetstream::consumer::{Info, PullConsumer};
-use async_nats::{StatusCode, jetstream};
+use async_nats::jetstream::{self, AckKind};
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 use unanimo_messages::Delivery;
 use unanimo_messages::broker::{DeliverySender, Failure, redelivery_time};
 
-use crate::consumer;
-use crate::headers;
+use crate::lease::{Order, StallDetector};
 use crate::loss::{self, Cursor};
-use crate::order::Order;
 use crate::request::{HEARTBEAT, Request, failure};
 use crate::session::Connection;
 use crate::source::{LatestDelivery, Lease, NatsReceipt, Position, Source};
-use crate::stall::StallDetector;
 use crate::stream::is_dedicated;
+use crate::{consumer, headers};
 
 /// Retry delay after a failure, and polling interval while another process reads.
 const RETRY_AFTER: Duration = Duration::from_millis(500);

@@ -37,7 +37,6 @@ mod queue;
 mod sockets;
 mod subscriber;
 mod target;
-mod tls;
 
 pub use options::RabbitMqOptions;
 pub use publisher::RabbitMqPublisher;

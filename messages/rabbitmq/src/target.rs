@@ -1,6 +1,7 @@
 //! The addresses of the server, and the connection settings.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -8,16 +9,18 @@ use futures::future::BoxFuture;
 use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, ConnectionProperties};
 use percent_encoding::percent_decode_str;
+use rustls::ClientConfig;
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use unanimo_messages::broker::{Failure, connect, is_local, password, plain_text_refusal};
+use unanimo_messages::broker::{
+    Failure, connect, file_roots, identify, is_local, password, plain_text_refusal, system_roots, trust,
+};
 
 use crate::connection::Connection;
+use crate::failure;
 use crate::options::RabbitMqOptions;
-use crate::sockets::Greeting;
-use crate::tls::TlsFiles;
-use crate::{failure, sockets};
+use crate::sockets::{self, Greeting};
 
 /// Default timeouts, unless the URL has its own.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -212,6 +215,45 @@ async fn with_timeout<T>(node: &AMQPUri, step: impl Future<Output = T>) -> Resul
 
 fn address(node: &AMQPUri) -> String {
     format!("{}:{}", node.authority.host, node.authority.port)
+}
+
+/// The PEM files that a URL names. They are read for each connection.
+#[derive(Default)]
+pub(crate) struct TlsFiles {
+    pub(crate) roots: Option<PathBuf>,
+    pub(crate) certificate: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// Trusts the CA certificates in the file, or those in the system trust store.
+    pub(crate) fn client_config(&self) -> Result<Arc<ClientConfig>, String> {
+        let roots = match &self.roots {
+            Some(file) => file_roots(file).map_err(|reason| {
+                let file = file.display();
+                format!("cannot read certificates from cacertfile={file}: {reason}")
+            })?,
+            None => system_roots(),
+        };
+        if roots.is_empty() {
+            return Err(
+                "no CA certificates found in the system trust store. Install them (Debian's package is ca-certificates), or name a file: \
+                 cacertfile=/path/to/root.pem"
+                    .to_owned(),
+            );
+        }
+        let config = trust(roots)?;
+        let config = match (&self.certificate, &self.key) {
+            (None, None) => config.with_no_client_auth(),
+            (None, Some(_)) => return Err("the URL has a keyfile but no certfile: add it".to_owned()),
+            // One file may have both.
+            (Some(certificate), key) => identify(config, certificate, key.as_ref().unwrap_or(certificate))
+                .map_err(|reason| {
+                    format!("cannot use the client certificate (certfile and keyfile): {reason}")
+                })?,
+        };
+        Ok(Arc::new(config))
+    }
 }
 
 #[cfg(test)]

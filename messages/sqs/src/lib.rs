@@ -30,7 +30,6 @@
 
 mod endpoint;
 mod entry;
-mod key_file;
 mod options;
 mod publisher;
 mod queue;

@@ -4,10 +4,11 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use aws_credential_types::provider::error::CredentialsError;
+use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_sqs::Client;
-use aws_sdk_sqs::config::IdentityCache;
-
-use crate::key_file::KeyFile;
+use aws_sdk_sqs::config::{Credentials, IdentityCache};
+use unanimo_messages::border::trim_secret;
 
 /// SQS's maximum visibility timeout.
 const MAX_SECONDS: u64 = 12 * 60 * 60;
@@ -70,4 +71,38 @@ impl fmt::Debug for SqsOptions {
             .field("redeliver_after", &self.redeliver_after)
             .finish_non_exhaustive()
     }
+}
+
+/// Access keys in a file, which is read for each request, so that changed keys need no restart. The SDK reads
+/// its own files only once.
+#[derive(Debug)]
+struct KeyFile(PathBuf);
+
+impl KeyFile {
+    /// The errors do not quote the file's content, which is a secret.
+    async fn read(&self) -> Result<Credentials, String> {
+        let file = self.0.display();
+        let text = tokio::fs::read_to_string(&self.0).await;
+        let text = text.map_err(|error| format!("cannot read the access key from {file}: {error}"))?;
+        parse_key(&text).ok_or_else(|| {
+            format!("{file} has no access key: write ACCESS_KEY_ID:SECRET_ACCESS_KEY, and :SESSION_TOKEN for a temporary one")
+        })
+    }
+}
+
+impl ProvideCredentials for KeyFile {
+    fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
+    where
+        Self: 'a,
+    {
+        future::ProvideCredentials::new(async { self.read().await.map_err(CredentialsError::provider_error) })
+    }
+}
+
+fn parse_key(text: &str) -> Option<Credentials> {
+    let mut parts = trim_secret(text).split(':').map(str::trim);
+    let (id, secret, token) = (parts.next()?, parts.next()?, parts.next());
+    let is_value = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_valid = is_value(id) && is_value(secret) && token.is_none_or(is_value) && parts.next().is_none();
+    is_valid.then(|| Credentials::new(id, secret, token.map(str::to_owned), None, "key file"))
 }

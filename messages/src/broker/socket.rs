@@ -1,7 +1,8 @@
-//! Sockets for broker client libraries that can run on a connection opened by the caller.
+//! Sockets for client libraries that can run on a connection opened by the caller, and the rule for
+//! connections without TLS: they stay on this machine, unless the option `allow_plain_text` says otherwise.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+
+use super::Failure;
 
 /// Timeout of the TCP handshake at each address but the last. Otherwise an address that drops packets would
 /// use up the caller's deadline.
@@ -49,6 +52,38 @@ async fn connect_tcp(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
         }
     }
     TcpStream::connect(last.as_slice()).await
+}
+
+/// Whether a host is this machine. Other machines cannot read the traffic of its loopback interface.
+pub fn is_local(host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']);
+    host.eq_ignore_ascii_case("localhost")
+        || host
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
+}
+
+/// The refusal of plain text to another machine, with both remedies. `with_tls` says how to encrypt, such as
+/// "a rediss:// URL".
+///
+/// It does not name the host, which may be part of a password if the URL is malformed.
+pub fn plain_text_refusal(broker: &str, with_tls: &str) -> String {
+    format!(
+        "plain text beyond loopback is refused. Use {with_tls} for {broker}, or set allow_plain_text (for commands: --allow-plain-text). In \
+         plain text others on the network can read the messages and the password, and forge messages"
+    )
+}
+
+/// Checks the host of a connection without TLS, before anything is sent.
+///
+/// # Errors
+///
+/// The host is another machine, and plain text is not allowed.
+pub fn check_plain_text(host: &str, is_allowed: bool, broker: &str, with_tls: &str) -> Result<(), Failure> {
+    match is_allowed || is_local(host) {
+        true => Ok(()),
+        false => Err(Failure::Refused(plain_text_refusal(broker, with_tls))),
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 mod background;
 mod database_watch;
-mod guard;
 mod in_flight;
 mod key_queues;
 mod metrics;
@@ -20,21 +19,21 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use unanimo_sql::loan::Lender;
-use unanimo_sql::{BoxError, Database};
+use unanimo_sql::schema::CONSUMER;
+use unanimo_sql::{BoxError, Database, Dialect, Sql};
 
 use crate::inbox::Inbox;
 use crate::message::Message;
 use crate::subscriber::{Subscriber, Unreadable};
 use background::{run_cleanup_loop, run_retry_loop};
-#[cfg(feature = "sagas")]
-pub(crate) use guard::guard;
-pub use options::ConsumerOptions;
 use reception::ReceiveLoop;
-pub use transaction::MessageHandler;
 use transaction::{MARGIN, Transactions};
-#[cfg(feature = "sagas")]
-pub(crate) use work::PermanentError;
 use work::{Mapping, Work};
+
+pub use options::ConsumerOptions;
+pub use transaction::MessageHandler;
+#[cfg(feature = "sagas")]
+pub(crate) use work::{PermanentError, guard};
 
 /// Handles the messages of a subscription: those of one key in order, and those of different keys
 /// concurrently.
@@ -179,4 +178,19 @@ impl<S: Subscriber, D: Database> Consumer<S, D> {
         let remaining = stop_timeout.saturating_sub(stopped_at.elapsed());
         let _ = timeout(remaining, reception.into_subscriber().close()).await;
     }
+}
+
+/// The tables of inboxes and dead letters, as SQL for a migration. Consumers look for them in the
+/// connection's `search_path`, or in its database.
+pub fn consumer_tables(dialect: Dialect) -> String {
+    CONSUMER.script(dialect)
+}
+
+/// Creates or migrates the tables of inboxes and dead letters. Several processes may call this concurrently.
+///
+/// # Errors
+///
+/// The role may not create tables: run [`consumer_tables`] as another role.
+pub async fn create_consumer_tables(sql: &mut impl Sql) -> Result<(), BoxError> {
+    CONSUMER.create(sql).await
 }

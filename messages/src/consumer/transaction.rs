@@ -6,8 +6,7 @@ use unanimo_sql::loan::{Isolation, Lender, LoanError};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, Dialect, with_default_timeout};
 
-use super::guard::guard;
-use super::work::{PARTLY_COMMITTED, PermanentError};
+use super::work::{PARTLY_COMMITTED, PermanentError, guard};
 use crate::inbox::{Inbox, Mark};
 use crate::message::Message;
 

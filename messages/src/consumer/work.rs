@@ -5,26 +5,25 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::select;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use unanimo_core::causes;
+use unanimo_core::{causes, panic_text};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
 
 use super::database_watch::{DatabaseWatch, WatchedDatabase};
-use super::guard::guard;
 use super::metrics::ConsumerMetrics;
 use super::options::ConsumerOptions;
-use crate::causes::Causes;
 use crate::dead_letters::{MessageResult, Queue, Reason, is_saga_command};
 use crate::inbox::{Inbox, collect_findings, late_error};
 use crate::message::Message;
-use crate::outage::Outage;
+use crate::outage::{Causes, Outage};
 use crate::subscriber::Unreadable;
 
 /// Maximum attempts in memory. Their total backoff outlasts an election or the restart of a service. After
@@ -453,6 +452,19 @@ fn has_lost_statements(error: &(dyn StdError + 'static)) -> bool {
     causes(error)
         .find_map(|cause| cause.downcast_ref::<EarlyEnd>())
         .is_some_and(|end| end.has_lost_statements)
+}
+
+/// Runs a service's code for at most `limit`. The error for a panic or a timeout contains `name`.
+pub(crate) async fn guard<T>(
+    name: &str,
+    limit: Duration,
+    work: impl Future<Output = Result<T, BoxError>>,
+) -> Result<T, BoxError> {
+    match timeout(limit, AssertUnwindSafe(work).catch_unwind()).await {
+        Ok(Ok(done)) => done,
+        Ok(Err(panic)) => Err(format!("{name} panicked: {}", panic_text(&*panic)).into()),
+        Err(_) => Err(format!("{name} took longer than {limit:?}, and was cancelled").into()),
+    }
 }
 
 #[cfg(test)]

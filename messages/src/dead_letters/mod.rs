@@ -1,6 +1,5 @@
 //! Dead letters: messages that a consumer could not handle, and later messages of their keys.
 
-mod connections;
 mod letter;
 mod queue;
 mod tables;
@@ -13,12 +12,11 @@ use unanimo_sql::{
 };
 
 use crate::inbox::{Inbox, Mark};
-pub(crate) use connections::connections;
 pub use letter::{DeadLetter, to_micros};
 pub(crate) use letter::{MessageResult, RUN_COMMAND, is_saga_command, ordering_key};
 #[cfg(feature = "sagas")]
 pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
-pub(crate) use queue::{Claim, LEASE, Queue, Reason};
+pub(crate) use queue::{Claim, LEASE, Queue, Reason, connections};
 use queue::{micros_after, remove};
 pub(crate) use tables::NEVER;
 

@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::Mutex;
 use unanimo_sql::{
-    BoxError, Connection, Database, DatabasePool, Row, Sql as _, Statement, Value, begin_read_committed,
-    with_default_timeout,
+    BoxError, Connection, Database, DatabasePool, Row, Schema, Sql as _, Statement, Value,
+    begin_read_committed, with_default_timeout,
 };
 
-use super::connections::checked_connections;
 use super::letter::{
     MessageColumns, MessageResult, dead_letter_ordering_key, excerpt, mark, read, to_micros,
 };
@@ -425,4 +424,18 @@ pub(super) async fn remove(
 /// The current time plus this duration.
 pub(super) fn micros_after(duration: Duration) -> i64 {
     to_micros(SystemTime::now() + duration)
+}
+
+/// Each call uses a connection for a few statements only, so a few connections are enough.
+const CONNECTIONS: usize = 4;
+
+/// The connections for dead letters and clean-ups. Checks no table, because an operator's role may have fewer
+/// privileges than a consumer's.
+pub(crate) fn connections<D: Database>(database: D) -> DatabasePool<D> {
+    checked_connections(database, &[])
+}
+
+/// Connections that work only once these tables have passed their check.
+fn checked_connections<D: Database>(database: D, tables: &'static [&'static Schema]) -> DatabasePool<D> {
+    DatabasePool::read_committed(database, CONNECTIONS, tables)
 }

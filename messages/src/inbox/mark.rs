@@ -16,8 +16,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::{Uuid, Variant, Version};
 
 use super::tables::TABLES;
-use crate::message::Message;
-use crate::offset::Offset;
+use crate::message::{Message, Offset};
 
 /// Identifies a message by its source and its id. In a distributed transaction the mark is part of an
 /// operation, and the branch of that operation stores it.

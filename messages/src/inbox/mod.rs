@@ -1,8 +1,6 @@
 //! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
 
-mod compaction_cursors;
 mod findings;
-mod late;
 mod mark;
 mod offset_table;
 mod offsets;
@@ -21,13 +19,13 @@ use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, limit_s
 
 use crate::message::Message;
 pub(crate) use findings::{MarkRow, collect_findings};
-pub(crate) use late::late_error;
 pub use mark::Mark;
 pub(crate) use mark::{bounded, hash};
 pub use offsets::OffsetStore;
 #[cfg(feature = "transactions")]
 pub use submit::HANDLED;
 pub(crate) use tables::table_names;
+pub(crate) use windows::late_error;
 
 /// Days for which marks are kept.
 const DEFAULT_WINDOW: i64 = 7;

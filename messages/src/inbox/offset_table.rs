@@ -13,7 +13,7 @@ use unanimo_sql::{
     with_default_timeout,
 };
 
-use crate::offset::Offset;
+use crate::message::Offset;
 
 const POSTGRES_ADD: &str = "insert into unanimo_inbox_offsets values ($1, $2, $3, $4) on conflict (consumer, log, next_offset) do nothing";
 

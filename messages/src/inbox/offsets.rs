@@ -1,15 +1,17 @@
 //! A consumer's offsets in a partitioned log, such as a topic of Kafka, stored in the transactions of the
 //! effects.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use unanimo_sql::{BoxError, Database, DatabasePool, READ_COMMITTED, Value};
 
-use super::compaction_cursors::CompactionCursors;
 use super::mark::bounded;
 use super::offset_table::{OffsetKey, OffsetTable, TableFuture};
-use crate::offset::Offset;
+use crate::message::Offset;
 use crate::outage::Outage;
 
 /// The offsets of a consumer in its database, for a subscriber. See
@@ -122,5 +124,58 @@ async fn with_retry<'a, T>(call: impl Fn() -> TableFuture<'a, T>) -> Result<T, B
     match call().await {
         Err(_) => call().await,
         done => done,
+    }
+}
+
+/// Interval between compactions from offset 0. They delete rows that were committed behind a cursor, for
+/// example by a branch in doubt.
+const FULL_PASS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// For each partition, the offset at which the next compaction starts.
+///
+/// While an old snapshot exists, such as that of a dump, the database keeps deleted rows. A compaction from
+/// offset 0 would visit them all.
+struct CompactionCursors {
+    by_log: HashMap<String, i64>,
+    cleared: Instant,
+}
+
+impl CompactionCursors {
+    fn new() -> Self {
+        Self {
+            by_log: HashMap::new(),
+            cleared: Instant::now(),
+        }
+    }
+
+    /// The offset up to which the partition is compacted.
+    fn get(&mut self, log: &str) -> i64 {
+        if self.cleared.elapsed() >= FULL_PASS_INTERVAL {
+            *self = Self::new();
+        }
+        self.by_log.get(log).copied().unwrap_or(0)
+    }
+
+    fn set(&mut self, log: String, compacted: i64) {
+        self.by_log.insert(log, compacted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cursor_belongs_to_one_partition_and_lasts_until_the_next_full_pass() {
+        let mut cursors = CompactionCursors::new();
+        for compacted in [7, 9] {
+            cursors.set("orders/0".to_owned(), compacted);
+            assert_eq!(
+                ["orders/0", "orders/1"].map(|log| cursors.get(log)),
+                [compacted, 0]
+            );
+            tokio::time::advance(FULL_PASS_INTERVAL).await;
+            assert_eq!(cursors.get("orders/0"), 0);
+        }
     }
 }

@@ -12,9 +12,7 @@
 
 mod connection;
 mod gaps;
-mod keys;
 mod settled;
-mod setup;
 
 use std::collections::{HashMap, HashSet};
 use std::mem::replace;
@@ -108,7 +106,7 @@ impl Maintenance for MariaDbDatabase {
     async fn maintain(&self) -> Result<Option<String>, BoxError> {
         let mut outbox = self.connect().await?;
         outbox.run(SETTINGS).await?;
-        keys::delete_unlocked(&mut outbox).await?;
+        connection::delete_unlocked_keys(&mut outbox).await?;
         outbox.apply_deferred_migrations().await
     }
 }
@@ -136,7 +134,7 @@ impl OutboxDatabase for MariaDbDatabase {
         outbox.run(SETTINGS).await?;
         if let Err(error) = outbox.prepare_tables().await {
             // A wrong setting may be the cause, and its error has the remedy.
-            setup::check_server(&mut outbox).await?;
+            connection::check_server(&mut outbox).await?;
             return Err(error);
         }
         let mut is_standby = false;
@@ -149,7 +147,7 @@ impl OutboxDatabase for MariaDbDatabase {
             sleep(STANDBY_INTERVAL).await;
         }
         // Checked last, because the server may have become a replica while this relay stood by.
-        setup::check_server(&mut outbox).await?;
+        connection::check_server(&mut outbox).await?;
         let is_interleaved: bool = outbox.value("select @@innodb_autoinc_lock_mode = 2").await?;
         Ok(MariaDbStore {
             outbox,

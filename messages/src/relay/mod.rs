@@ -1,6 +1,5 @@
 //! The relay: sends the messages of an outbox to a broker.
 
-mod any_publisher;
 #[cfg(feature = "postgres")]
 mod log;
 mod maintenance;
@@ -12,10 +11,8 @@ mod options;
 mod postgres;
 mod queues;
 mod refusals;
-mod refused_messages;
 mod session;
 mod store;
-mod stored_headers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,14 +27,12 @@ use unanimo_sql::BoxError;
 
 use crate::outbox::header_problem;
 use crate::publisher::Publisher;
-use crate::relay::any_publisher::AnyPublisher;
 use crate::relay::metrics::RelayMetrics;
-use crate::relay::session::RelaySession;
+use crate::relay::session::{AnyPublisher, RelaySession};
 use crate::relay::store::OutboxDatabase;
 
 pub use options::{RelayError, RelayOptions};
-pub use refusals::Refusals;
-pub use refused_messages::RefusedMessage;
+pub use refusals::{Refusals, RefusedMessage};
 
 /// Initial and maximum backoff before the relay reopens the outbox.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);

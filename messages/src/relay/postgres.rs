@@ -30,9 +30,8 @@ use crate::relay::log::Log;
 use crate::relay::maintenance::{self, BATCH, Maintenance};
 use crate::relay::options::{RelayError, RelayOptions};
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::relay::refused_messages::RefusedMessage;
-use crate::relay::store::{OutboxDatabase, Page, READ_ONLY, Store};
-use crate::relay::stored_headers::{HEADER_COLUMNS, parse_headers};
+use crate::relay::refusals::RefusedMessage;
+use crate::relay::store::{HEADER_COLUMNS, OutboxDatabase, Page, READ_ONLY, Store, parse_headers};
 
 /// Timeout of a statement, and of a new connection. The driver's `connect_timeout` covers only the TCP
 /// handshake, which the kernel completes even for a frozen server.

@@ -1,15 +1,16 @@
 //! Lists, retries and discards refused messages, for operators.
 
 use std::collections::HashMap;
+use std::time::SystemTime;
 
 use unanimo_sql::BoxError;
 
+use crate::message::Message;
 #[cfg(feature = "mariadb")]
 use crate::relay::mariadb::{MariaDbDatabase, MariaDbOutbox};
 use crate::relay::options::{RelayError, RelayOptions};
 #[cfg(feature = "postgres")]
 use crate::relay::postgres::{PostgresDatabase, PostgresOutbox};
-use crate::relay::refused_messages::RefusedMessage;
 
 /// The messages of an outbox that the broker has refused, for operators. Works with or without a running
 /// relay.
@@ -213,3 +214,16 @@ const MARIADB_COUNT_BEHIND_EACH: &str = "select refused.position, count(*) from 
      straight_join unanimo_outbox_refused refused force index (primary) \
      on refused.aggregatetype = one.aggregatetype and refused.aggregateid = one.aggregateid \
      where not refused.is_released and one.position > refused.position group by refused.position";
+
+/// A message that the broker has refused permanently. Later messages of its key wait behind it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusedMessage {
+    /// Identifies the message for operators.
+    pub number: i64,
+    /// The message that the relay tried to publish.
+    pub message: Message,
+    /// The broker's reason.
+    pub reason: String,
+    /// When it was refused.
+    pub since: SystemTime,
+}

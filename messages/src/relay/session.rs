@@ -7,15 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
 
-use crate::causes::Causes;
-use crate::publisher::PublishError;
-use crate::relay::any_publisher::AnyPublisher;
+use crate::message::Message;
+use crate::outage::Causes;
+use crate::publisher::{PublishError, Publisher};
 use crate::relay::metrics::RelayMetrics;
 use crate::relay::queues::{OutboxRow, PublishOutcome, Queues};
 use crate::relay::store::Store;
@@ -264,6 +265,17 @@ async fn call(publisher: Arc<dyn AnyPublisher>, row: OutboxRow) -> Call {
         }),
     };
     (row, result)
+}
+
+/// Object-safe form of [`Publisher`], so that the relay is compiled once, and not for each broker.
+pub(crate) trait AnyPublisher: Send + Sync + 'static {
+    fn publish_boxed<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Result<(), PublishError>>;
+}
+
+impl<P: Publisher> AnyPublisher for P {
+    fn publish_boxed<'a>(&'a self, message: &'a Message) -> BoxFuture<'a, Result<(), PublishError>> {
+        Box::pin(self.publish(message))
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The interface to the database with the outbox.
+//! What the relay needs of the database with the outbox, and what PostgreSQL and MariaDB have in common.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use unanimo_sql::BoxError;
 
+use crate::cloud_events::PACKED_HEADERS;
 use crate::relay::queues::{OutboxRow, Refusal};
 
 /// The error that makes a relay disconnect from a demoted primary.
@@ -64,4 +66,18 @@ pub(crate) struct Page {
     pub(crate) rows: Vec<OutboxRow>,
     /// Whether there may be more to read.
     pub(crate) has_more: bool,
+}
+
+/// Follows a table of messages in a query, and adds the two columns if it lacks them. Their migration may be
+/// deferred, and another process may apply it between any two reads.
+pub(super) const HEADER_COLUMNS: &str =
+    "natural left join (select null as content_type, null as headers) absent";
+
+/// Reads the column `headers`. Another program may have written something else than a JSON object of texts.
+/// That is sent as one header, so that it is not lost, and stops no other key.
+pub(super) fn parse_headers(column: Option<String>) -> BTreeMap<String, String> {
+    let parse = |text: String| {
+        serde_json::from_str(&text).unwrap_or_else(|_| [(PACKED_HEADERS.to_owned(), text)].into())
+    };
+    column.map(parse).unwrap_or_default()
 }

@@ -10,9 +10,10 @@ use unanimo_sql::schema::{OUTBOX, prepare};
 use unanimo_sql::{BoxError, check_usable, with_timeout};
 
 use crate::message::Message;
+use crate::relay::maintenance::BATCH;
 use crate::relay::queues::{OutboxRow, Refusal};
-use crate::relay::refused_messages::RefusedMessage;
-use crate::relay::stored_headers::{HEADER_COLUMNS, parse_headers};
+use crate::relay::refusals::RefusedMessage;
+use crate::relay::store::{HEADER_COLUMNS, parse_headers};
 
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -172,4 +173,79 @@ impl MariaDbOutbox {
 pub(super) fn list(positions: &[i64]) -> String {
     let positions: Vec<String> = positions.iter().map(i64::to_string).collect();
     positions.join(", ")
+}
+
+/// Returns a row if other servers may write to the same outbox, as in Galera. Each server would have its own
+/// locks and positions.
+const FIND_CO_WRITERS: &str = "show global variables where variable_name = 'wsrep_on' and value = 'ON' \
+     or variable_name = 'group_replication_single_primary_mode' and value = 'OFF'";
+
+/// Reads whether the server is read-only, and whether the binary log prevents deletions.
+const CHECK: &str =
+    "select concat(@@read_only) not in ('0', 'OFF'), @@log_bin and @@binlog_format = 'STATEMENT'";
+
+/// Returns an error if, on this server, the relay could miss messages, could send those of a commit that a
+/// crash undoes, or would send them repeatedly because it cannot delete them.
+pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
+    let (is_read_only, logs_statements): (bool, bool) = outbox.value(CHECK).await?;
+    let co_writers: Vec<mysql_async::Row> = outbox.rows(FIND_CO_WRITERS).await?;
+    let problems = [
+        (
+            matches!(outbox.server_version(), (10, ..6, _) | (..8, ..) | (8, ..4, _)),
+            "the server is too old for the relay: use MariaDB 10.6 or later, or MySQL 8.4 or later",
+        ),
+        (
+            !co_writers.is_empty(),
+            "the server belongs to a cluster with several writers (Galera, or group replication with several primaries), so the relay \
+             could miss messages: use a server with a single primary",
+        ),
+        (
+            is_read_only,
+            "read_only is on: the server is a replica, where no message can be deleted. Connect to the primary",
+        ),
+        (
+            logs_statements,
+            "binlog_format is STATEMENT, so the relay cannot delete messages. Run `set global binlog_format = mixed`, and set it in \
+             the server's configuration",
+        ),
+    ];
+    if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
+        return Err(problem.into());
+    }
+    outbox.check_durability().await
+}
+
+/// MariaDB would turn a long list into a join, which may scan the table.
+const KEEP_LISTS: &str = "/*M! set in_predicate_conversion_threshold = 0 */ /*!80000 do 0 */";
+
+/// Deletes the rows of `unanimo_outbox_keys` that no sender has locked.
+///
+/// Lists committed rows without locks, and then locks only these. Even with `skip locked`, a scan would make
+/// the locks of uncommitted rows explicit, and a rollback would turn them into gap locks.
+pub(super) async fn delete_unlocked_keys(outbox: &mut MariaDbOutbox) -> Result<(), BoxError> {
+    outbox.run(KEEP_LISTS).await?;
+    let mut remaining = "true".to_owned();
+    loop {
+        let find = format!(
+            "select hash, fence from unanimo_outbox_keys where {remaining} order by hash, fence limit {BATCH}"
+        );
+        let rows: Vec<(i64, i64)> = outbox.rows(&find).await?;
+        let Some((hash, fence)) = rows.last() else {
+            return Ok(());
+        };
+        remaining = format!("hash > {hash} or hash = {hash} and fence > {fence}");
+        let listed: Vec<String> = rows
+            .iter()
+            .map(|(hash, fence)| format!("({hash}, {fence})"))
+            .collect();
+        // The limit keeps the server from merging the subquery into the delete, which cannot skip locked
+        // rows.
+        let delete = format!(
+            "delete one from (select hash, fence from unanimo_outbox_keys force index (primary) where (hash, fence) in ({}) \
+             limit {BATCH} for update skip locked) unlocked \
+             straight_join unanimo_outbox_keys one force index (primary) on one.hash = unlocked.hash and one.fence = unlocked.fence",
+            listed.join(", ")
+        );
+        outbox.run(&delete).await?;
+    }
 }
