@@ -32,7 +32,7 @@ pub(crate) struct Fingerprint {
     pub(crate) extension: Option<Extension>,
 }
 
-/// The part of a fingerprint that a record holds as text.
+/// The part of a fingerprint that a record stores as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Extension {
     host: u128,

@@ -30,7 +30,7 @@ use crate::response::StoredResponse;
 use crate::store::{Claim, ClaimError, Store, roll_back_failure, take_back};
 use crate::transaction::offer;
 
-/// Initial and maximum backoff between attempts to claim a key that another process holds.
+/// Initial and maximum backoff between attempts to claim a key that another process has locked.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -154,7 +154,7 @@ impl<D: Database> RequestHandler<D> {
                 let stored = outcome.insert(Arc::new(stored));
                 return Ok(stored.replay(&identity)?);
             }
-            Claim::Held => return Err(Refusal::InProgress.into()),
+            Claim::Locked => return Err(Refusal::InProgress.into()),
         };
 
         let loan = offer(loan, &mut parts.extensions);
@@ -193,7 +193,7 @@ impl<D: Database> RequestHandler<D> {
             let claim = self.store.claim(identity, connection_deadline).await;
             let claim = claim.map_err(|error| self.log_and_refuse(&error))?;
             let delay = backoff.next_delay();
-            if !matches!(claim, Claim::Held) || Instant::now() + delay > deadline {
+            if !matches!(claim, Claim::Locked) || Instant::now() + delay > deadline {
                 return Ok(claim);
             }
             sleep(delay).await;
@@ -261,7 +261,7 @@ impl<D: Database> RequestHandler<D> {
                 match self.claim(identity, self.deadline()).await? {
                     Claim::Granted(loan) => loan,
                     Claim::Answered(other) => return Ok((other.replay(identity)?, Some(other))),
-                    Claim::Held => return Err(Refusal::InProgress),
+                    Claim::Locked => return Err(Refusal::InProgress),
                 }
             }
             End::Forget => {
@@ -283,7 +283,7 @@ impl<D: Database> RequestHandler<D> {
     /// Looks for the key's response after a commit has failed with this error. Another process may have
     /// stored one, or the commit may have succeeded and its reply been lost.
     async fn find_response(&self, identity: &Identity, error: &BoxError) -> Result<StoredResponse, Refusal> {
-        // The claim may wait, because the transaction of the failed commit may still hold the key.
+        // The claim may wait, because the transaction of the failed commit may still have the key's lock.
         match self.claim(identity, self.deadline()).await {
             Ok(Claim::Answered(other)) => Ok(other),
             Ok(Claim::Granted(loan)) => {
@@ -291,11 +291,11 @@ impl<D: Database> RequestHandler<D> {
                 Err(self.log_and_refuse(error))
             }
             Err(Refusal::LostResponse) => Err(Refusal::LostResponse),
-            Ok(Claim::Held) | Err(_) => Err(self.log_and_refuse(error)),
+            Ok(Claim::Locked) | Err(_) => Err(self.log_and_refuse(error)),
         }
     }
 
-    /// The deadline for waiting while another request holds the same key.
+    /// The deadline for waiting while another request has locked the same key.
     fn deadline(&self) -> Instant {
         Instant::now() + self.options.wait.min(MAX_WAIT)
     }

@@ -8,7 +8,6 @@ use http::{HeaderMap, Method};
 use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
 use unanimo_core::IdempotencyKey;
-use unanimo_messages::border::to_micros;
 use uuid::Uuid;
 
 use crate::cipher::Cipher;
@@ -71,7 +70,7 @@ impl Identity {
     pub(crate) fn new(key: CallerKey, request: &Parts, content: &[u8]) -> Self {
         Self {
             id: key.id,
-            received: to_micros(SystemTime::now()),
+            received: unix_micros(),
             cipher: key.cipher,
             fingerprint: Fingerprint::of(request, content),
             key: key.key,
@@ -121,6 +120,12 @@ pub(crate) fn hash<const PARTS: usize>(parts: [&[u8]; PARTS]) -> Output<Sha256> 
         hash.update(part);
     }
     hash.finalize()
+}
+
+/// The current Unix time in microseconds, as the tables store it.
+pub(crate) fn unix_micros() -> i64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    i64::try_from(elapsed.as_micros()).unwrap_or(i64::MAX)
 }
 
 /// Identifies callers. Each caller has its own keys, so two callers may choose the same key.

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use unanimo_messages::BoxError;
-use unanimo_messages::border::FailureLog;
 use unanimo_sql::redact::redacted_chain;
+use unanimo_trace::FailureLog;
 
 #[derive(Default)]
 pub(crate) struct RequestLog {

@@ -13,14 +13,14 @@ use http::header::{
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use unanimo_messages::BoxError;
-use unanimo_messages::border::FailureLog;
+use unanimo_trace::FailureLog;
 
 use crate::cipher::{Cipher, CipherError};
 use crate::fingerprint::{Extension, Fingerprint};
 use crate::identity::Identity;
 use crate::refusal::Refusal;
 
-/// The name of the header that holds the extension of the fingerprint.
+/// The name of the header with the extension of the fingerprint.
 const EXTENSION: &str = "unanimo-fingerprint";
 
 /// Headers that are not stored, because they apply to a single connection or point in time, contain secrets,

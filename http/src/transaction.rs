@@ -11,8 +11,8 @@ use http::{Extensions, StatusCode};
 use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_messages::Connection;
-use unanimo_messages::border::FailureLog;
 use unanimo_sql::loan::Loan;
+use unanimo_trace::FailureLog;
 
 /// The SQL transaction of a request. The handler's changes are committed together with the response, or not
 /// at all.

@@ -6,25 +6,23 @@
 //! clock: clock skew may delay the deletion of a response, but never hastens it.
 
 use std::sync::LazyLock;
-use std::time::SystemTime;
 
 use unanimo_core::error_chain;
-use unanimo_messages::border::to_micros;
 use unanimo_messages::{BoxError, Connection, Value};
 use unanimo_sql::loan::{Isolation, Loan};
 
 use super::{DELETE_BATCH, KeyState, halves};
-use crate::identity::{Identity, KeyId};
+use crate::identity::{Identity, KeyId, unix_micros};
 
-/// Makes [`CLAIM`] fail if another transaction holds the key: at once on MariaDB, and after MySQL's shortest
-/// wait of a second.
+/// Makes [`CLAIM`] fail if another transaction has locked the key: at once on MariaDB, and after MySQL's
+/// shortest wait of a second.
 const SHORTEN_WAIT: &str =
     "set @unanimo_wait = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = /*M! 0 */ /*!80000 1 */";
 const RESTORE_WAIT: &str = "set innodb_lock_wait_timeout = @unanimo_wait, @unanimo_wait = null";
 
 /// The server's codes for a lock timeout and a deadlock. Several inserts that wait for one key deadlock when
-/// its holder rolls back.
-const HELD: [&str; 2] = ["1205", "1213"];
+/// the transaction with the lock rolls back.
+const LOCK_ERRORS: [&str; 2] = ["1205", "1213"];
 
 /// Inserts the key, and thereby locks it. Changes nothing if the key is committed.
 const CLAIM: &str = "insert ignore into unanimo_http_keys (id_high, id_low, received) values (?, ?, ?)";
@@ -77,11 +75,11 @@ pub(super) async fn claim(
     match claimed {
         Ok(1) => return restored.map(|()| KeyState::Acquired),
         Ok(_) => restored?,
-        Err(error) if is_held(&error) => return restored.map(|()| KeyState::Held),
+        Err(error) if is_locked(&error) => return restored.map(|()| KeyState::Locked),
         Err(error) => return Err(error),
     }
     let Some(row) = sql.query(READ, &[high, low]).await?.pop() else {
-        return Ok(KeyState::Held);
+        return Ok(KeyState::Locked);
     };
     Ok(match (row.bytes(0), row.integer(1)) {
         (Some(record), _) => KeyState::Answered(record),
@@ -91,10 +89,10 @@ pub(super) async fn claim(
 }
 
 /// Looks for the code in the text, because the type of the error depends on the driver.
-fn is_held(error: &BoxError) -> bool {
+fn is_locked(error: &BoxError) -> bool {
     let text = error_chain(&**error);
     text.split(|character: char| !character.is_ascii_digit())
-        .any(|number| HELD.contains(&number))
+        .any(|number| LOCK_ERRORS.contains(&number))
 }
 
 /// Ends the transaction of a duplicate request. A response may be visible before it is durable. This waits
@@ -141,5 +139,5 @@ pub(super) async fn remove_old(loan: &mut Loan<impl Connection>, seconds: i64) -
 
 /// The cutoff for request times: now minus this many seconds.
 fn expiry_cutoff(seconds: i64) -> i64 {
-    to_micros(SystemTime::now()).saturating_sub(seconds.saturating_mul(1_000_000))
+    unix_micros().saturating_sub(seconds.saturating_mul(1_000_000))
 }

@@ -60,8 +60,8 @@ pub(crate) enum Claim<C> {
     Granted(Loan<C>),
     /// The key has a response.
     Answered(StoredResponse),
-    /// Another transaction holds the key.
-    Held,
+    /// Another transaction has locked the key.
+    Locked,
 }
 
 static TABLES: [&Schema; 1] = [&HTTP];
@@ -77,7 +77,7 @@ impl<D: Database> Store<D> {
         }
     }
 
-    /// Begins a transaction that holds the key, if the key is free and has no response. Waits for a
+    /// Begins a transaction that locks the key, if the key is free and has no response. Waits for a
     /// connection until the deadline.
     pub(crate) async fn claim(
         &self,
@@ -108,7 +108,7 @@ impl<D: Database> Store<D> {
                         mariadb::remove_unanswered(loan, &request.id, received).await?;
                         continue;
                     }
-                    Ok(KeyState::Held) => Ok(Claim::Held),
+                    Ok(KeyState::Locked) => Ok(Claim::Locked),
                     Ok(KeyState::Unanswered) => Err(ClaimError::EndedByHandler.into()),
                     // The server may have closed this connection while it was idle. Others in the pool may be
                     // closed as well, so this retries until a connection works.
@@ -204,7 +204,7 @@ enum KeyState {
     Expired {
         received: i64,
     },
-    Held,
+    Locked,
 }
 
 /// The tables, as SQL for a migration. The layer finds them by the connection's `search_path` (PostgreSQL) or

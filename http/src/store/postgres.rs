@@ -59,7 +59,7 @@ pub(super) async fn claim(loan: &mut Loan<impl Connection>, id: &KeyId) -> Resul
     Ok(if locked > 0 {
         KeyState::Acquired
     } else {
-        KeyState::Held
+        KeyState::Locked
     })
 }
 

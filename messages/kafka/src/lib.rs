@@ -27,6 +27,10 @@
 //!
 //! Left out: the creation of topics, which is the operator's task, and Kafka's own transactions, which cannot
 //! include a service's database.
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/kafka.md` says what Kafka must provide, and how to
+//! operate it.
 
 #![allow(
     clippy::result_large_err,
@@ -51,4 +55,5 @@ pub use progress::KafkaReceipt;
 pub use publisher::KafkaPublisher;
 pub use subscriber::KafkaSubscriber;
 pub use token::{Token, TokenProvider};
+#[doc(inline)]
 pub use unanimo_messages::broker::Start;

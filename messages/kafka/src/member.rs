@@ -234,7 +234,7 @@ impl Member<'_> {
             consumer,
             ..
         } = self.offsets;
-        let room = || self.progress.held.room(subscription.options.prefetch);
+        let room = || self.progress.outstanding.room(subscription.options.prefetch);
         let (mut next_commit, mut is_paused) = (Instant::now() + COMMIT_INTERVAL, false);
         loop {
             if Instant::now() >= next_commit {
@@ -242,7 +242,7 @@ impl Member<'_> {
                 self.seek(self.progress.rewind()).await?;
                 next_commit = Instant::now() + COMMIT_INTERVAL;
             }
-            // A member without room has to poll nevertheless, or it would hold up a rebalance. A pause
+            // A member without room has to poll nevertheless, or it would delay a rebalance. A pause
             // discards the fetched records, so it begins only after a wait.
             if !is_paused && timeout(COMMIT_INTERVAL, room()).await.is_err() {
                 is_paused = true;

@@ -3,10 +3,10 @@
 //! The offset in the service's database has precedence over that of the consumer group. A group without any
 //! offsets follows the option `start`, and a partition that was added later begins at zero.
 //!
-//! When an offset is out of range, or the log was truncated, the member commits it with a *stop mark* as
-//! metadata, and leaves the group. The mark outlasts restarts, and a truncated log that grows past the offset
-//! again. No member joins a group with a mark, so the group becomes empty, and an operator can reset its
-//! offsets, which erases the mark. The stored offset is replaced by [`STOPPED`], so that the operator's
+//! When an offset is out of range, or the log was truncated, the member commits it with a *stop flag* as
+//! metadata, and leaves the group. The flag outlasts restarts, and a truncated log that grows past the offset
+//! again. No member joins a group with a flag, so the group becomes empty, and an operator can reset its
+//! offsets, which erases the flag. The stored offset is replaced by [`STOPPED`], so that the operator's
 //! choice counts.
 
 use std::collections::BTreeMap;
@@ -26,8 +26,8 @@ use crate::member::GroupConsumer;
 use crate::native::Description;
 use crate::progress::Position;
 
-/// Begins the metadata of a stop mark. The cause follows.
-const STOP_MARK: &str = "unanimo stopped: ";
+/// Begins the metadata of a stop flag. The cause follows.
+const STOP_FLAG: &str = "unanimo stopped: ";
 
 /// The stored offset of a partition that waits for an operator. No stored range follows it.
 const STOPPED: i64 = -1;
@@ -43,8 +43,8 @@ pub(crate) struct Subscription {
     /// Whether this subscriber has seen offsets of its group. If they are missing afterwards, the broker has
     /// lost them.
     has_subscribed: AtomicBool,
-    /// A loss whose stop marks are not committed yet.
-    unmarked: Mutex<Option<Loss>>,
+    /// A loss whose stop flags are not committed yet.
+    unflagged: Mutex<Option<Loss>>,
 }
 
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ impl Subscription {
             group: group.to_owned(),
             store,
             has_subscribed: AtomicBool::new(false),
-            unmarked: Mutex::default(),
+            unflagged: Mutex::default(),
         }
     }
 
@@ -81,8 +81,8 @@ impl Subscription {
         topic_failure(code, &self.topic)
     }
 
-    fn unmarked(&self) -> MutexGuard<'_, Option<Loss>> {
-        self.unmarked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unflagged(&self) -> MutexGuard<'_, Option<Loss>> {
+        self.unflagged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,9 +113,9 @@ impl Offsets<'_> {
         partitions: &[i32],
         start: &mut Vec<Position>,
     ) -> Result<Vec<Position>, Failure> {
-        let unmarked = self.subscription.unmarked().clone();
-        if let Some(loss) = unmarked {
-            return Err(self.mark(loss).await);
+        let unflagged = self.subscription.unflagged().clone();
+        if let Some(loss) = unflagged {
+            return Err(self.flag(loss).await);
         }
         let mut committed = self.committed().await?;
         if !committed.is_empty() {
@@ -148,11 +148,11 @@ impl Offsets<'_> {
         };
         let log = self.log(partition);
         match (store.resume_at(&log).await.map_err(unavailable)?, committed) {
-            // The mark has expired with the group's offsets.
+            // The flag has expired with the group's offsets.
             (Some(STOPPED), None) => {
                 let cause = format!("partition {partition} has been waiting for an operator");
                 Err(self
-                    .mark(Loss {
+                    .flag(Loss {
                         positions: vec![(partition, 0)],
                         cause,
                     })
@@ -218,18 +218,18 @@ impl Offsets<'_> {
                 cause: "a partition was truncated".to_owned(),
             },
         };
-        self.mark(loss).await
+        self.flag(loss).await
     }
 
-    /// Commits the stop marks of a loss. If that fails, the next assignment tries again.
-    async fn mark(&self, loss: Loss) -> Failure {
-        *self.subscription.unmarked() = Some(loss.clone());
+    /// Commits the stop flags of a loss. If that fails, the next assignment tries again.
+    async fn flag(&self, loss: Loss) -> Failure {
+        *self.subscription.unflagged() = Some(loss.clone());
         match self
-            .commit(&loss.positions, &format!("{STOP_MARK}{}", loss.cause))
+            .commit(&loss.positions, &format!("{STOP_FLAG}{}", loss.cause))
             .await
         {
             Ok(true) => {
-                *self.subscription.unmarked() = None;
+                *self.subscription.unflagged() = None;
                 self.stopped(loss).await
             }
             Ok(false) => self.subscription.failure(Code::RebalanceInProgress),
@@ -237,7 +237,7 @@ impl Offsets<'_> {
         }
     }
 
-    /// Hands marked partitions over to the operator, and returns the failure with the command.
+    /// Hands flagged partitions over to the operator, and returns the failure with the command.
     async fn stopped(&self, loss: Loss) -> Failure {
         let Subscription {
             options,
@@ -269,7 +269,7 @@ impl Offsets<'_> {
         format!("{}/{:032x}/{partition}", self.subscription.topic, self.topic.id)
     }
 
-    /// The group's offsets, by partition. Fails if one has a stop mark.
+    /// The group's offsets, by partition. Fails if one has a stop flag.
     async fn committed(&self) -> Result<BTreeMap<i32, i64>, Failure> {
         let all: Vec<Position> = (0..self.topic.partitions)
             .map(|partition| (partition, 0))
@@ -286,7 +286,7 @@ impl Offsets<'_> {
                 if let Offset::Offset(offset) = entry.offset() {
                     offsets.push((
                         (entry.partition(), offset),
-                        entry.metadata().strip_prefix(STOP_MARK).map(str::to_owned),
+                        entry.metadata().strip_prefix(STOP_FLAG).map(str::to_owned),
                     ));
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use unanimo_messages::broker::{HeldDeliveries, Hold};
+use unanimo_messages::broker::{DeliveryGuard, OutstandingDeliveries};
 
 /// A partition, and an offset in it.
 pub(crate) type Position = (i32, i64);
@@ -13,7 +13,7 @@ pub(crate) type Position = (i32, i64);
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The deliveries whose receipts are neither acknowledged nor dropped.
-    pub(crate) held: Arc<HeldDeliveries<Position>>,
+    pub(crate) outstanding: Arc<OutstandingDeliveries<Position>>,
     /// The assigned partitions.
     partitions: Mutex<BTreeMap<i32, Partition>>,
 }
@@ -33,7 +33,7 @@ struct Partition {
 /// The receipt of a delivery, for [`KafkaSubscriber`](crate::KafkaSubscriber).
 #[derive(Debug)]
 pub struct KafkaReceipt {
-    hold: Hold<Position>,
+    guard: DeliveryGuard<Position>,
     progress: Arc<Progress>,
 }
 
@@ -41,7 +41,7 @@ impl KafkaReceipt {
     /// Acknowledges the delivery. Has no effect if the partition was reassigned: the message is then
     /// redelivered to its new owner.
     pub(crate) fn acknowledge(self) {
-        let (partition, offset) = self.hold.position();
+        let (partition, offset) = self.guard.position();
         if let Some(partition) = self.progress.partitions().get_mut(partition) {
             partition.open.remove(offset);
         }
@@ -77,10 +77,10 @@ impl Progress {
         let from = known.next.min(offset);
         known.open.insert(offset);
         (known.next, known.is_seeking) = (offset + 1, false);
-        let hold = self.held.hold((partition, offset), (), bytes)?;
+        let guard = self.outstanding.add((partition, offset), (), bytes)?;
         Some((
             KafkaReceipt {
-                hold,
+                guard,
                 progress: Arc::clone(self),
             },
             from,
@@ -132,8 +132,8 @@ impl Progress {
         self.select(|partition, known| {
             // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged
             // message never looks dropped.
-            let held: BTreeSet<Position> = self
-                .held
+            let outstanding: BTreeSet<Position> = self
+                .outstanding
                 .all()
                 .into_iter()
                 .map(|(position, ())| position)
@@ -141,7 +141,7 @@ impl Progress {
             let dropped = *known
                 .open
                 .iter()
-                .find(|offset| !held.contains(&(partition, **offset)))?;
+                .find(|offset| !outstanding.contains(&(partition, **offset)))?;
             known.open.retain(|offset| *offset < dropped);
             (known.next, known.is_seeking) = (dropped, true);
             Some(dropped)
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_message_is_not_redelivered_after_a_rebalance() {
+    fn an_outstanding_message_is_not_redelivered_after_a_rebalance() {
         let progress = assigned(&[(0, 7)]);
         let (receipt, _) = progress.deliver((0, 7), 0).unwrap();
         progress.assign(&[(0, 7)]);

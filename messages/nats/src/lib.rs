@@ -25,6 +25,10 @@
 //!
 //! Left out: the creation of streams, which is the operator's task, and sharing a topic between the processes
 //! of a service, which would process its messages out of order.
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/nats.md` says what NATS must provide, and how to
+//! operate it.
 
 #![allow(
     clippy::result_large_err,
@@ -49,4 +53,5 @@ pub use options::NatsOptions;
 pub use publisher::NatsPublisher;
 pub use source::NatsReceipt;
 pub use subscriber::NatsSubscriber;
+#[doc(inline)]
 pub use unanimo_messages::broker::Start;

@@ -223,8 +223,8 @@ impl Reader {
         }
         // Naks the messages of an earlier lease. Otherwise the server would redeliver them only after their
         // deadlines.
-        let held = self.source.held.all().into_iter();
-        let subjects = held.map(|(_, delivery)| delivery.acknowledge_at);
+        let outstanding = self.source.outstanding.all().into_iter();
+        let subjects = outstanding.map(|(_, delivery)| delivery.acknowledge_at);
         connection.acknowledge(subjects, AckKind::Nak(None)).await?;
         self.epoch += 1;
         self.source.lease.send_replace(Some(Lease {
@@ -243,8 +243,10 @@ impl Reader {
     ) -> Result<bool, Failure> {
         let info = connection.run(".API.CONSUMER.INFO", consumer.get_info()).await?;
         let info = info.map_err(|error| failure(&error))?;
-        let held = self.source.held.all().into_iter();
-        let received = held.filter(|(_, delivery)| delivery.epoch == self.epoch).count();
+        let outstanding = self.source.outstanding.all().into_iter();
+        let received = outstanding
+            .filter(|(_, delivery)| delivery.epoch == self.epoch)
+            .count();
         Ok(info.num_ack_pending <= received)
     }
 
@@ -275,8 +277,8 @@ impl Reader {
         };
         let bytes = message.payload.len();
         // None if this process still has the receipt of an earlier delivery.
-        if let Some(hold) = self.source.held.hold(position, delivery, bytes) {
-            let receipt = NatsReceipt(hold);
+        if let Some(guard) = self.source.outstanding.add(position, delivery, bytes) {
+            let receipt = NatsReceipt(guard);
             let message = headers::read(message.into(), id);
             self.reorder_buffer
                 .insert(position, Delivery { message, receipt });
@@ -295,16 +297,16 @@ impl Reader {
 async fn extend_deadlines(source: &Source) {
     loop {
         sleep(redelivery_time(source.options.redeliver_after) / 3).await;
-        let held: Vec<LatestDelivery> = source
-            .held
+        let outstanding: Vec<LatestDelivery> = source
+            .outstanding
             .all()
             .into_iter()
             .map(|(_, delivery)| delivery)
             .collect();
-        if held.is_empty() {
+        if outstanding.is_empty() {
             continue;
         }
-        if let Err(failure) = source.acknowledge(held, AckKind::Progress).await {
+        if let Err(failure) = source.acknowledge(outstanding, AckKind::Progress).await {
             tracing::debug!(
                 topic = source.topic,
                 ?failure,

@@ -6,7 +6,7 @@ use async_nats::Subject;
 use async_nats::datetime::DateTime;
 use async_nats::jetstream::AckKind;
 use tokio::sync::watch;
-use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link};
+use unanimo_messages::broker::{DeliveryGuard, Failure, Link, OutstandingDeliveries};
 
 use crate::NatsOptions;
 use crate::session::Connection;
@@ -17,7 +17,7 @@ pub(crate) type Position = (u64, DateTime);
 
 /// The receipt of a delivery, for [`NatsSubscriber`](crate::NatsSubscriber).
 #[derive(Debug)]
-pub struct NatsReceipt(pub(crate) Hold<Position, LatestDelivery>);
+pub struct NatsReceipt(pub(crate) DeliveryGuard<Position, LatestDelivery>);
 
 /// The latest delivery of a message.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Source {
     pub(crate) topic: String,
     pub(crate) name: String,
     /// The deliveries by their position in the stream.
-    pub(crate) held: Arc<HeldDeliveries<Position, LatestDelivery>>,
+    pub(crate) outstanding: Arc<OutstandingDeliveries<Position, LatestDelivery>>,
     /// The current lease. None while this process is not the active reader.
     pub(crate) lease: watch::Sender<Option<Lease>>,
     link: Link<Connection>,
@@ -54,7 +54,7 @@ impl Source {
             options,
             topic: topic.to_owned(),
             name: name.to_owned(),
-            held: Arc::default(),
+            outstanding: Arc::default(),
             lease: watch::Sender::new(None),
             link: Link::default(),
         }

@@ -44,9 +44,11 @@ impl Subscriber for NatsSubscriber {
     }
 
     async fn acknowledge(&mut self, receipts: Vec<NatsReceipt>) -> Result<(), SubscribeError> {
-        // Releases the holds before the acknowledgement. Otherwise the reader would count these messages as
+        // Drops the guards before the acknowledgement. Otherwise the reader would count these messages as
         // unacknowledged after the server has removed them, and could overlook that others are still missing.
-        let deliveries = receipts.into_iter().filter_map(|NatsReceipt(hold)| hold.value());
+        let deliveries = receipts
+            .into_iter()
+            .filter_map(|NatsReceipt(guard)| guard.value());
         Ok(self
             .source
             .acknowledge(deliveries.collect(), AckKind::Ack)
@@ -67,7 +69,7 @@ mod tests {
     use crate::source::{LatestDelivery, Lease};
 
     #[tokio::test]
-    async fn a_hold_is_released_before_its_acknowledgement_is_sent() {
+    async fn a_guard_is_dropped_before_its_acknowledgement_is_sent() {
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let options = NatsOptions::new(format!("nats://{}", server.local_addr().unwrap()));
         let mut subscriber = NatsSubscriber::new(options, "orders", "billing");
@@ -79,9 +81,14 @@ mod tests {
             acknowledge_at: "answer".into(),
             epoch: 1,
         };
-        let receipt = NatsReceipt(source.held.hold((1, DateTime::UNIX_EPOCH), delivery, 0).unwrap());
+        let receipt = NatsReceipt(
+            source
+                .outstanding
+                .add((1, DateTime::UNIX_EPOCH), delivery, 0)
+                .unwrap(),
+        );
         let mut acknowledging = pin!(subscriber.acknowledge(vec![receipt]));
         assert!(acknowledging.as_mut().now_or_never().is_none());
-        assert_eq!(source.held.count(), 0);
+        assert_eq!(source.outstanding.count(), 0);
     }
 }

@@ -21,13 +21,17 @@
 //! ```
 //!
 //! Left out: creating topics (the operator's task), and push subscriptions.
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/pubsub.md` says what Pub/Sub must provide, and how to
+//! operate it.
 
 #![allow(
     clippy::result_large_err,
     reason = "an unreadable message is smaller than a readable one"
 )]
 
-mod binding;
+mod attributes;
 mod connection;
 mod options;
 mod publisher;

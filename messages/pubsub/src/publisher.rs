@@ -8,7 +8,7 @@ use unanimo_messages::broker::{Failure, Link, Session, TopicLinks, refuse_settin
 use unanimo_messages::{Message, PublishError, Publisher};
 
 use crate::connection::Connection;
-use crate::{PubSubOptions, binding, settings};
+use crate::{PubSubOptions, attributes, settings};
 
 /// The endpoint that sends each request to the nearest region.
 const GLOBAL_HOST: &str = "pubsub.googleapis.com";
@@ -85,7 +85,7 @@ impl Publisher for PubSubPublisher {
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         let topic = self.options.full_name("topic", &message.topic)?;
         let connection = self.connection(&topic).await.map_err(Failure::into_retryable)?;
-        let published = connection.publish(&topic, binding::encode(message)).await;
+        let published = connection.publish(&topic, attributes::encode(message)).await;
         published.map_err(|error| match error.code {
             Some(Code::InvalidArgument) => PublishError::Refused {
                 reason: format!(

@@ -16,19 +16,19 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use unanimo_messages::Delivery;
 use unanimo_messages::broker::{
-    DeliverySender, Failure, HeldDeliveries, Hold, Link, prefetch_limit, unread_messages_lost,
+    DeliveryGuard, DeliverySender, Failure, Link, OutstandingDeliveries, prefetch_limit, unread_messages_lost,
 };
 use uuid::Uuid;
 
 use crate::connection::Connection;
 use crate::settings::{check_subscription, create_command, refuse_unread, safe_subscription};
-use crate::{PubSubOptions, binding};
+use crate::{PubSubOptions, attributes};
 
 /// Retry delay after a failure, and the shortest time between two checks.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Total size of the unacknowledged deliveries at which Pub/Sub stops sending, as [`HeldDeliveries`] stops
-/// receiving.
+/// Total size of the unacknowledged deliveries at which Pub/Sub stops sending, as [`OutstandingDeliveries`]
+/// stops receiving.
 const MAX_BYTES: i64 = 32 << 20;
 
 /// The receipt of a delivery, for [`PubSubSubscriber`](crate::PubSubSubscriber). If it is dropped, Pub/Sub
@@ -36,7 +36,7 @@ const MAX_BYTES: i64 = 32 << 20;
 #[derive(Debug)]
 pub struct PubSubReceipt {
     handler: Handler,
-    _hold: Option<Hold<Uuid>>,
+    _guard: Option<DeliveryGuard<Uuid>>,
 }
 
 impl PubSubReceipt {
@@ -51,8 +51,8 @@ pub(crate) struct Reader {
     topic: String,
     subscription: String,
     link: Link<Connection>,
-    /// A redelivery is held beside the earlier delivery, because only its own receipt can acknowledge it.
-    held: Arc<HeldDeliveries<Uuid>>,
+    /// A redelivery is tracked beside the earlier delivery, because only its own receipt can acknowledge it.
+    outstanding: Arc<OutstandingDeliveries<Uuid>>,
     deliveries: DeliverySender<PubSubReceipt>,
     /// Ends the latest stream. None until the subscription has passed its first check.
     shutdown: watch::Sender<Option<ShutdownToken>>,
@@ -71,7 +71,7 @@ impl Reader {
             topic: topic.to_owned(),
             subscription: subscription.to_owned(),
             link: Link::default(),
-            held: Arc::default(),
+            outstanding: Arc::default(),
             deliveries,
             shutdown,
         }
@@ -123,7 +123,7 @@ impl Reader {
 
     async fn deliver(&self, connection: &Connection, mut stream: MessageStream, name: &str) -> Failure {
         loop {
-            self.held.room(self.options.prefetch).await;
+            self.outstanding.room(self.options.prefetch).await;
             let (received, handler) = match stream.next().await {
                 Some(Ok(delivery)) => delivery,
                 Some(Err(error)) => {
@@ -135,9 +135,9 @@ impl Reader {
             };
             let receipt = PubSubReceipt {
                 handler,
-                _hold: self.held.hold(Uuid::now_v7(), (), received.data.len()),
+                _guard: self.outstanding.add(Uuid::now_v7(), (), received.data.len()),
             };
-            let message = binding::decode(received, &self.topic);
+            let message = attributes::decode(received, &self.topic);
             // An error means that the subscriber was dropped, which ends this task.
             let _ = self.deliveries.send(Ok(Delivery { message, receipt })).await;
         }

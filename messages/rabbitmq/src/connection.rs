@@ -60,7 +60,7 @@ impl Connection {
         self.create_channel().await.map_err(|error| self.give_up(&error))
     }
 
-    /// Marks the connection for replacement.
+    /// Makes the next caller replace the connection.
     pub(crate) fn give_up(&self, error: &lapin::Error) -> Failure {
         self.is_broken.store(true, Ordering::Relaxed);
         failure::of_connection(error)

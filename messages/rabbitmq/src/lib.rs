@@ -22,6 +22,10 @@
 //!
 //! Both declare a missing queue, and refuse one that can lose or reorder messages. Left out: exchanges and
 //! bindings, which are the operator's task.
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/rabbitmq.md` says what RabbitMQ must provide, and how
+//! to operate it.
 
 #![allow(
     clippy::result_large_err,

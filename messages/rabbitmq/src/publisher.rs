@@ -49,7 +49,7 @@ struct ChannelPool {
     connection: Arc<Connection>,
     idle: Arc<Mutex<Vec<Channel>>>,
     permits: Arc<Semaphore>,
-    /// The check of each topic's queue, which concurrent publishes share. It holds for this connection.
+    /// The check of each topic's queue, which concurrent publishes share. It is valid for this connection.
     checks: Arc<TopicLinks<SafeQueue>>,
 }
 

@@ -31,6 +31,10 @@
 //!
 //! Left out: Redis Cluster, Sentinel, and sharing a topic between the processes of a service, which would
 //! process its messages out of order.
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/redis.md` says what Redis must provide, and how to
+//! operate it.
 
 #![allow(
     clippy::result_large_err,
@@ -51,4 +55,5 @@ pub use options::RedisOptions;
 pub use publisher::RedisPublisher;
 pub use source::RedisReceipt;
 pub use subscriber::RedisSubscriber;
+#[doc(inline)]
 pub use unanimo_messages::broker::Start;

@@ -127,13 +127,13 @@ impl Reader {
         for entry in entries {
             let (id, bytes) = (entry.id.to_string(), entry.size());
             // Skips the redelivery of a message whose receipt this process still has.
-            let Some(hold) = source.held.hold(id.clone(), (), bytes) else {
+            let Some(guard) = source.outstanding.add(id.clone(), (), bytes) else {
                 continue;
             };
             let Some(message) = entry.message(&source.topic) else {
                 return Err(pending_lost(source, &id));
             };
-            let receipt = RedisReceipt(hold);
+            let receipt = RedisReceipt(guard);
             // An error means that the subscriber was dropped, which ends this task.
             let _ = self.deliveries.send(Ok(Delivery { message, receipt })).await;
         }
@@ -177,7 +177,7 @@ fn pending_lost(source: &Source, ids: &str) -> Failure {
 async fn extend_deadlines(source: &Source) {
     loop {
         sleep(redelivery_time(source.options.redeliver_after) / 3).await;
-        let ids: Vec<String> = source.held.all().into_iter().map(|(id, ())| id).collect();
+        let ids: Vec<String> = source.outstanding.all().into_iter().map(|(id, ())| id).collect();
         if ids.is_empty() {
             continue;
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use unanimo_messages::broker::{Failure, HeldDeliveries, Hold, Link, Room};
+use unanimo_messages::broker::{DeliveryGuard, Failure, Link, OutstandingDeliveries, Room};
 use uuid::Uuid;
 
 use crate::RedisOptions;
@@ -11,7 +11,7 @@ use crate::session::{Connection, failure};
 
 /// The receipt of a delivery, for [`RedisSubscriber`](crate::RedisSubscriber).
 #[derive(Debug)]
-pub struct RedisReceipt(pub(crate) Hold<String>);
+pub struct RedisReceipt(pub(crate) DeliveryGuard<String>);
 
 /// A subscription, with its connection and deliveries.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct Source {
     /// The name of this process's consumer in the group.
     process: String,
     /// The deliveries by their ids.
-    pub(crate) held: Arc<HeldDeliveries<String>>,
+    pub(crate) outstanding: Arc<OutstandingDeliveries<String>>,
     link: Link<Connection>,
 }
 
@@ -33,7 +33,7 @@ impl Source {
             topic: topic.to_owned(),
             name: name.to_owned(),
             process: Uuid::now_v7().to_string(),
-            held: Arc::default(),
+            outstanding: Arc::default(),
             link: Link::default(),
         }
     }
@@ -45,7 +45,7 @@ impl Source {
 
     /// Waits until the prefetch limit allows another delivery.
     pub(crate) async fn room(&self) -> Room {
-        self.held.room(self.options.prefetch).await
+        self.outstanding.room(self.options.prefetch).await
     }
 
     pub(crate) async fn acknowledge(&self, ids: &[String]) -> Result<(), Failure> {

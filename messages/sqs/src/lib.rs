@@ -22,6 +22,10 @@
 //!
 //! Left out: creating queues (the operator's task), queues of other accounts, and standard queues (they keep
 //! no order).
+//!
+//! A service usually hands the publisher to a `Relay` and the subscriber to a `Consumer`, both of
+//! `unanimo-messages`. The repository's `docs/reference/sqs.md` says what SQS must provide, and how to
+//! operate it.
 
 #![allow(
     clippy::result_large_err,

@@ -8,7 +8,7 @@ use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::{Credentials, IdentityCache};
-use unanimo_messages::border::trim_secret;
+use unanimo_messages::broker::trim_secret;
 
 /// SQS's maximum visibility timeout.
 const MAX_SECONDS: u64 = 12 * 60 * 60;

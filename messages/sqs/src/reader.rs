@@ -74,7 +74,7 @@ impl Reader {
             .build();
         let mut next_check = Instant::now();
         loop {
-            let room = source.held.room(options.prefetch).await;
+            let room = source.outstanding.room(options.prefetch).await;
             if Instant::now() >= next_check {
                 source.check_settings().await?;
                 next_check = Instant::now() + CHECK_INTERVAL;
@@ -108,13 +108,13 @@ impl Reader {
             return;
         };
         let bytes = received.body.as_ref().map_or(0, String::len);
-        // Skips a message that this process still holds, which SQS redelivers if its deadline was extended
-        // too late.
-        let Some(hold) = self.source.held.hold(id.clone(), handle.clone(), bytes) else {
+        // Skips a message that is still outstanding in this process, which SQS redelivers if its deadline was
+        // extended too late.
+        let Some(guard) = self.source.outstanding.add(id.clone(), handle.clone(), bytes) else {
             return;
         };
         let message = entry::read(received, &self.source.topic);
-        let receipt = SqsReceipt(hold);
+        let receipt = SqsReceipt(guard);
         // An error means that the subscriber was dropped, which ends this task.
         let _ = self.deliveries.send(Ok(Delivery { message, receipt })).await;
     }
@@ -125,7 +125,12 @@ async fn extend_deadlines(source: &Source) {
     let mut has_warned = false;
     loop {
         sleep(every).await;
-        let handles: Vec<String> = source.held.all().into_iter().map(|(_, handle)| handle).collect();
+        let handles: Vec<String> = source
+            .outstanding
+            .all()
+            .into_iter()
+            .map(|(_, handle)| handle)
+            .collect();
         let extended = join_all(handles.chunks(BATCH).map(|handles| source.extend(handles)));
         let extended: Result<(), Failure> = match timeout(every, extended).await {
             Ok(extended) => extended.into_iter().collect(),

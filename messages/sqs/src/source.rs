@@ -7,7 +7,7 @@ use aws_sdk_sqs::types::{ChangeMessageVisibilityBatchRequestEntry, DeleteMessage
 use futures::future::join_all;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use unanimo_messages::broker::{Failure, HeldDeliveries, Hold};
+use unanimo_messages::broker::{DeliveryGuard, Failure, OutstandingDeliveries};
 
 use crate::SqsOptions;
 use crate::queue::{self, Queue};
@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The receipt of a delivery, for [`SqsSubscriber`](crate::SqsSubscriber).
 #[derive(Debug)]
-pub struct SqsReceipt(pub(crate) Hold<String, String>);
+pub struct SqsReceipt(pub(crate) DeliveryGuard<String, String>);
 
 /// A subscription, with its queue and deliveries.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) struct Source {
     pub(crate) options: SqsOptions,
     pub(crate) topic: String,
     /// The deliveries by SQS's message ids, with their latest receipt handles.
-    pub(crate) held: Arc<HeldDeliveries<String, String>>,
+    pub(crate) outstanding: Arc<OutstandingDeliveries<String, String>>,
     queue: OnceCell<Queue>,
 }
 
@@ -38,7 +38,7 @@ impl Source {
         Self {
             options: options.guarded(),
             topic: topic.to_owned(),
-            held: Arc::default(),
+            outstanding: Arc::default(),
             queue: OnceCell::new(),
         }
     }

@@ -1,8 +1,9 @@
 //! The deliveries of a subscription, from their arrival until their acknowledgement.
 //!
 //! Most adapters read ahead of their consumer, in a task of their own, which [`Deliveries`] starts. A
-//! delivery is *outstanding* until its receipt is acknowledged or dropped. [`HeldDeliveries`] lists these, so
-//! that the task can extend their deadlines at the broker, and stops reading when there are too many.
+//! delivery is *outstanding* until its receipt is acknowledged or dropped. [`OutstandingDeliveries`] lists
+//! these, so that the task can extend their deadlines at the broker, and stops reading when there are too
+//! many.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,25 +55,25 @@ impl<R> Deliveries<R> {
     }
 }
 
-/// Total size of the held deliveries at which the subscription stops receiving. The last receive may exceed
-/// it.
+/// Total size of the outstanding deliveries at which the subscription stops receiving. The last receive may
+/// exceed it.
 const BYTES: usize = 32 << 20;
 
-/// Deliveries by their position at the broker. Each is removed when its [`Hold`] is dropped. Until then the
-/// subscription extends the delivery's deadline, and ignores redeliveries of the message.
+/// Deliveries by their position at the broker. Each is removed when its [`DeliveryGuard`] is dropped. Until
+/// then the subscription extends the delivery's deadline, and ignores redeliveries of the message.
 #[derive(Debug)]
-pub struct HeldDeliveries<P, V = ()> {
-    deliveries: Mutex<BTreeMap<P, HeldDelivery<V>>>,
+pub struct OutstandingDeliveries<P, V = ()> {
+    deliveries: Mutex<BTreeMap<P, OutstandingDelivery<V>>>,
     released: Notify,
 }
 
 #[derive(Debug)]
-struct HeldDelivery<V> {
+struct OutstandingDelivery<V> {
     value: V,
     bytes: usize,
 }
 
-/// The remaining capacity of a [`HeldDeliveries`].
+/// The remaining capacity of a [`OutstandingDeliveries`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
     /// Remaining deliveries.
@@ -81,7 +82,7 @@ pub struct Room {
     pub bytes: usize,
 }
 
-impl<P, V> Default for HeldDeliveries<P, V> {
+impl<P, V> Default for OutstandingDeliveries<P, V> {
     fn default() -> Self {
         Self {
             deliveries: Mutex::default(),
@@ -90,40 +91,42 @@ impl<P, V> Default for HeldDeliveries<P, V> {
     }
 }
 
-impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
-    /// Adds a delivery. If the message is held already, replaces its value and returns None. The value, such
-    /// as a receipt handle, is replaced because the broker may accept only that of the latest delivery.
-    pub fn hold(self: &Arc<Self>, position: P, value: V, bytes: usize) -> Option<Hold<P, V>> {
-        let delivered = HeldDelivery { value, bytes };
+impl<P: Ord + Clone, V: Clone> OutstandingDeliveries<P, V> {
+    /// Adds a delivery. If the message is outstanding already, replaces its value and returns None. The
+    /// value, such as a receipt handle, is replaced because the broker may accept only that of the latest
+    /// delivery.
+    pub fn add(self: &Arc<Self>, position: P, value: V, bytes: usize) -> Option<DeliveryGuard<P, V>> {
+        let delivered = OutstandingDelivery { value, bytes };
         let earlier = self.deliveries().insert(position.clone(), delivered);
         if earlier.is_some() {
             return None;
         }
-        Some(Hold {
-            held: Arc::clone(self),
+        Some(DeliveryGuard {
+            outstanding: Arc::clone(self),
             position,
         })
     }
 
-    /// All held deliveries, by position.
+    /// All outstanding deliveries, by position.
     pub fn all(&self) -> Vec<(P, V)> {
         let deliveries = self.deliveries();
-        let copy = |(position, held): (&P, &HeldDelivery<V>)| (position.clone(), held.value.clone());
+        let copy =
+            |(position, delivery): (&P, &OutstandingDelivery<V>)| (position.clone(), delivery.value.clone());
         deliveries.iter().map(copy).collect()
     }
 
-    /// The number of held deliveries.
+    /// The number of outstanding deliveries.
     pub fn count(&self) -> usize {
         self.deliveries().len()
     }
 
-    /// Waits until the held deliveries number fewer than `prefetch` and total less than 32 MiB. Only one task
-    /// may wait.
+    /// Waits until the outstanding deliveries number fewer than `prefetch` and total less than 32 MiB. Only
+    /// one task may wait.
     pub async fn room(&self, prefetch: usize) -> Room {
         loop {
             let room = {
                 let deliveries = self.deliveries();
-                let bytes: usize = deliveries.values().map(|held| held.bytes).sum();
+                let bytes: usize = deliveries.values().map(|delivery| delivery.bytes).sum();
                 Room {
                     messages: prefetch_limit(prefetch).saturating_sub(deliveries.len()),
                     bytes: BYTES.saturating_sub(bytes),
@@ -137,19 +140,19 @@ impl<P: Ord + Clone, V: Clone> HeldDeliveries<P, V> {
     }
 }
 
-impl<P, V> HeldDeliveries<P, V> {
-    fn deliveries(&self) -> MutexGuard<'_, BTreeMap<P, HeldDelivery<V>>> {
+impl<P, V> OutstandingDeliveries<P, V> {
+    fn deliveries(&self) -> MutexGuard<'_, BTreeMap<P, OutstandingDelivery<V>>> {
         self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Guard of a delivery in a [`HeldDeliveries`], which removes the delivery when the guard is dropped.
-pub struct Hold<P: Ord, V = ()> {
-    held: Arc<HeldDeliveries<P, V>>,
+/// Guard of a delivery in a [`OutstandingDeliveries`], which removes the delivery when the guard is dropped.
+pub struct DeliveryGuard<P: Ord, V = ()> {
+    outstanding: Arc<OutstandingDeliveries<P, V>>,
     position: P,
 }
 
-impl<P: Ord, V> Hold<P, V> {
+impl<P: Ord, V> DeliveryGuard<P, V> {
     /// The message's position at the broker.
     pub fn position(&self) -> &P {
         &self.position
@@ -160,21 +163,21 @@ impl<P: Ord, V> Hold<P, V> {
     where
         V: Clone,
     {
-        let deliveries = self.held.deliveries();
+        let deliveries = self.outstanding.deliveries();
         Some(deliveries.get(&self.position)?.value.clone())
     }
 }
 
-impl<P: Ord + fmt::Debug, V> fmt::Debug for Hold<P, V> {
+impl<P: Ord + fmt::Debug, V> fmt::Debug for DeliveryGuard<P, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Hold").field(&self.position).finish()
+        f.debug_tuple("DeliveryGuard").field(&self.position).finish()
     }
 }
 
-impl<P: Ord, V> Drop for Hold<P, V> {
+impl<P: Ord, V> Drop for DeliveryGuard<P, V> {
     fn drop(&mut self) {
-        self.held.deliveries().remove(&self.position);
-        self.held.released.notify_one();
+        self.outstanding.deliveries().remove(&self.position);
+        self.outstanding.released.notify_one();
     }
 }
 
@@ -186,38 +189,44 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_delivery_is_held_once_and_makes_room_when_it_is_dropped() {
-        let held = Arc::new(HeldDeliveries::default());
-        let (first, second) = (held.hold(1, 'a', 0).unwrap(), held.hold(2, 'b', 0).unwrap());
-        assert!(held.hold(1, 'c', 0).is_none());
-        assert_eq!(held.all(), [(1, 'c'), (2, 'b')]);
+    async fn a_delivery_is_added_once_and_makes_room_when_it_is_dropped() {
+        let outstanding = Arc::new(OutstandingDeliveries::default());
+        let (first, second) = (
+            outstanding.add(1, 'a', 0).unwrap(),
+            outstanding.add(2, 'b', 0).unwrap(),
+        );
+        assert!(outstanding.add(1, 'c', 0).is_none());
+        assert_eq!(outstanding.all(), [(1, 'c'), (2, 'b')]);
         assert_eq!(first.value(), Some('c'));
-        assert_eq!(held.room(5).await.messages, 3);
-        let (room, ()) = tokio::join!(held.room(2), async { drop(first) });
-        assert_eq!((room.messages, held.count()), (1, 1));
+        assert_eq!(outstanding.room(5).await.messages, 3);
+        let (room, ()) = tokio::join!(outstanding.room(2), async { drop(first) });
+        assert_eq!((room.messages, outstanding.count()), (1, 1));
         assert_eq!(*second.position(), 2);
-        assert!(held.hold(1, 'd', 0).is_some());
+        assert!(outstanding.add(1, 'd', 0).is_some());
     }
 
     #[test]
     fn a_prefetch_of_zero_allows_one_delivery() {
-        let held = HeldDeliveries::<u8>::default();
-        assert_eq!(held.room(0).now_or_never().map(|room| room.messages), Some(1));
+        let outstanding = OutstandingDeliveries::<u8>::default();
+        assert_eq!(
+            outstanding.room(0).now_or_never().map(|room| room.messages),
+            Some(1)
+        );
     }
 
     #[tokio::test]
-    async fn held_deliveries_count_against_the_byte_limit() {
-        let held = Arc::new(HeldDeliveries::default());
-        let first = held.hold(1, (), BYTES - 1).unwrap();
+    async fn outstanding_deliveries_count_against_the_byte_limit() {
+        let outstanding = Arc::new(OutstandingDeliveries::default());
+        let first = outstanding.add(1, (), BYTES - 1).unwrap();
         assert_eq!(
-            held.room(9).await,
+            outstanding.room(9).await,
             Room {
                 messages: 8,
                 bytes: 1
             }
         );
-        let _second = held.hold(2, (), 7).unwrap();
-        let (room, ()) = tokio::join!(held.room(9), async { drop(first) });
+        let _second = outstanding.add(2, (), 7).unwrap();
+        let (room, ()) = tokio::join!(outstanding.room(9), async { drop(first) });
         assert_eq!(room.bytes, BYTES - 7);
     }
 }

@@ -1,5 +1,14 @@
-//! Building blocks for the broker crates: sockets and TLS, a connection for many callers, the task that reads
-//! a subscription, and deliveries that are not acknowledged yet.
+//! Internal: what the crates of the brokers share. It may change in any release.
+//!
+//! An adapter implements [`Publisher`](crate::Publisher) and [`Subscriber`](crate::Subscriber) with its
+//! broker's client library. The rest is much the same for every broker:
+//!
+//! - A [`Link`] opens one connection for many callers, and replaces it when it is lost.
+//! - [`connect`], [`tls`] and [`password`] open a socket and read the secrets, again for each connection.
+//! - [`Deliveries`] runs the task that reads a subscription, and [`OutstandingDeliveries`] bounds how far it
+//!   reads ahead.
+//! - A [`Failure`] says whether a retry can succeed, and [`refuse_settings`] refuses a broker that can lose
+//!   confirmed messages.
 
 mod deliveries;
 mod failure;
@@ -11,7 +20,7 @@ mod socket;
 pub use crate::cloud_events::{
     CONTENT_TYPE, EXTENSION, PACKED_HEADERS, TRACE_PARENT, TRANSACTION, is_interpreted,
 };
-pub use deliveries::{Deliveries, DeliverySender, HeldDeliveries, Hold, Room};
+pub use deliveries::{Deliveries, DeliveryGuard, DeliverySender, OutstandingDeliveries, Room};
 pub use failure::{Failure, refuse_setting, refuse_settings, unread_messages_lost};
 pub use link::{Link, Session, TopicLinks};
 pub use options::{Start, prefetch_limit, redelivery_time};

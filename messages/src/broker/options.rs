@@ -28,6 +28,7 @@ impl Start {
     ///
     /// The topic has messages, and either `chosen` is `None`, or it is [`Next`](Self::Next) and the broker
     /// has lost the subscription.
+    #[doc(hidden)]
     pub fn choose(
         chosen: Option<Self>,
         has_subscribed: bool,

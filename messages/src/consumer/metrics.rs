@@ -1,5 +1,5 @@
-//! The metrics of a consumer, with its name as a label. A test checks that the README documents exactly these
-//! metrics.
+//! The metrics of a consumer, with its name as a label. A test checks that docs/reference/message-metrics.md
+//! lists exactly these metrics.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_names_exactly_the_exported_metrics() {
+    fn the_manual_names_exactly_the_exported_metrics() {
         let page = include_str!("../../../docs/reference/message-metrics.md");
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted

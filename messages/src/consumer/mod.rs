@@ -1,4 +1,19 @@
 //! The loop of a consumer: receive, handle, commit, acknowledge.
+//!
+//! The broker may forget a message once it is acknowledged. So the consumer acknowledges a message only when
+//! the service's database has either its effects or the message itself, as a dead letter. A crash at any
+//! earlier point causes a redelivery, which the inbox recognises.
+//!
+//! A message takes this way:
+//!
+//! 1. `reception` receives it, and `in_flight` queues it behind the earlier messages of its key.
+//! 2. `work` runs the handler, and retries it a few times in memory. For [`Consumer::run_in_transaction`],
+//!    `transaction` wraps the handler in an SQL transaction with the message's mark.
+//! 3. If the handler keeps failing, `work` stores the message as a dead letter, so that other keys continue.
+//!    `background` retries it from there, and deletes expired marks.
+//! 4. `reception` acknowledges it, in one call with the other messages that have ended meanwhile.
+//!
+//! Beside all that, `database_watch` stops the consumer if its database has lost acknowledged effects.
 
 mod background;
 mod database_watch;

@@ -229,7 +229,7 @@ pub(super) fn read(row: &Row) -> (i64, MessageResult) {
 }
 
 /// Unix time in microseconds, as the tables store it.
-pub fn to_micros(time: SystemTime) -> i64 {
+pub(crate) fn to_micros(time: SystemTime) -> i64 {
     let micros = |duration: Duration| i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
     match time.duration_since(UNIX_EPOCH) {
         Ok(since) => micros(since),

@@ -1,4 +1,15 @@
 //! Dead letters: messages that a consumer could not handle, and later messages of their keys.
+//!
+//! A failing message cannot stay unacknowledged at the broker, where it would soon stop all other messages.
+//! Nor can the consumer skip it, because later messages of its key may depend on it. So the consumer moves it
+//! into the service's database, and its key is then *blocked*: later messages of that key are stored behind
+//! it, and other keys continue.
+//!
+//! Any process of the consumer may claim a blocked key, and retry its first message with backoff. After the
+//! last attempt the message waits for an operator. When it succeeds or is discarded, the messages behind it
+//! are handled in order, and the last one unblocks the key.
+//!
+//! `queue` is the consumer's side, and [`DeadLetters`] the operator's.
 
 mod letter;
 mod queue;
@@ -12,10 +23,10 @@ use unanimo_sql::{
 };
 
 use crate::inbox::{Inbox, Mark};
-pub use letter::{DeadLetter, to_micros};
+pub use letter::DeadLetter;
 pub(crate) use letter::{MessageResult, RUN_COMMAND, is_saga_command, ordering_key};
 #[cfg(feature = "sagas")]
-pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key};
+pub(crate) use letter::{command_ordering_key, excerpt, from_micros, message_ordering_key, to_micros};
 pub(crate) use queue::{Claim, LEASE, Queue, Reason, connections};
 use queue::{micros_after, remove};
 pub(crate) use tables::NEVER;

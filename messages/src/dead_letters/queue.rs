@@ -279,11 +279,11 @@ impl<D: Database> Queue<D> {
     pub(crate) async fn renew(&self, claim: &mut Claim, lease_time: Duration) -> Result<bool, BoxError> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
-            let is_held = self
+            let is_renewed = self
                 .extend_claim(&mut lease.connection, claim, lease_time)
                 .await?;
             lease.release();
-            Ok(is_held)
+            Ok(is_renewed)
         })
         .await
     }
@@ -338,11 +338,11 @@ impl<D: Database> Queue<D> {
         with_default_timeout(async {
             let mut lease = self.pool.take().await?;
             let next = micros_after(LEASE);
-            let held = claim.due;
+            let claimed_until = claim.due;
             // If another process has taken the claim, it may have postponed the message that has just
             // succeeded here. That backoff must not apply to the next message.
             let due = |due: i64| {
-                if due == held {
+                if due == claimed_until {
                     next
                 } else {
                     micros_after(Duration::ZERO)

@@ -1,9 +1,9 @@
 //! The mark of a message, which is its deduplication record in an inbox, and the days under which the mark is
 //! stored.
 //!
-//! A message is its source and its id: all else may differ between its copies. Two things are more roundabout
-//! than that needs, because processes that know a UUID only without its source may share the tables and the
-//! operations:
+//! Two deliveries are the same message if they have the same source and id; all else may differ. But stored
+//! marks and serialised operations may also identify a message by a bare UUID, without its source, and so may
+//! the processes that share them during an upgrade. That has two consequences:
 //!
 //! - The mark of a UUID has a second row, its *alias*, under the bare UUID.
 //! - An operation refuses unknown fields, so a serialised mark has none for the source. A fingerprint of the

@@ -1,4 +1,16 @@
-//! The inbox deduplicates messages: it stores a mark in the transaction of a message's effects.
+//! The inbox, which lets each message take effect once.
+//!
+//! A broker delivers a message again if its acknowledgement is lost, and a relay sends it again after a
+//! crash. So the consumer inserts a row with the message's source and id, its *mark*, in the SQL transaction
+//! of the message's effects. The mark commits exactly if the effects do. A later delivery finds the mark, and
+//! skips the effects. A concurrent delivery waits for the lock on the mark's row, and then does the same.
+//!
+//! Marks cannot stay forever, and deleting them one by one would cost as much as writing them. So they go
+//! into a ring of daily tables (`tables`), and a table is truncated once its day has left the deduplication
+//! window (`windows`). `mark` chooses the tables so that all copies of a message meet in at least one.
+//!
+//! For a partitioned log, such as Kafka's, the inbox also stores each message's offset in the same
+//! transaction (`offsets`). After a restore of the database the consumer then resumes where the effects end.
 
 mod findings;
 mod mark;

@@ -1,5 +1,11 @@
-//! The outbox: a service writes messages in its SQL transaction, and a [relay](crate::Relay) sends them after
-//! the commit.
+//! The outbox: a service writes messages in its SQL transaction, and a relay sends them after the commit.
+//!
+//! A message is a row of `unanimo_outbox`, so it commits or rolls back with the service's other changes. The
+//! database gives each row a *position*, by which the relay orders the messages of a key. But a position is
+//! drawn at the insert, and transactions may commit in another order. So a sender first locks its key until
+//! its transaction ends, and the next sender of that key draws a higher position only after that commit.
+//!
+//! `event` checks a message against the limits, and `insert` has the statements of each database.
 
 mod event;
 mod insert;

@@ -1,4 +1,5 @@
-//! The metrics of the relay. A test checks that the readme documents exactly these metrics.
+//! The metrics of the relay. A test checks that docs/reference/message-metrics.md lists exactly these
+//! metrics.
 
 use std::time::SystemTime;
 
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_names_exactly_the_exported_metrics() {
+    fn the_manual_names_exactly_the_exported_metrics() {
         let page = include_str!("../../../docs/reference/message-metrics.md");
         let quoted = page.split('`').skip(1).step_by(2);
         let mut named: Vec<&str> = quoted.filter(|name| name.starts_with("unanimo_relay_")).collect();

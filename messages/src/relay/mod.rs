@@ -1,4 +1,19 @@
 //! The relay: sends the messages of an outbox to a broker.
+//!
+//! The relay reads committed messages, publishes them, and deletes those that the broker has confirmed. If it
+//! crashes before the deletion, the next relay sends them again with the same ids, and the consumers' inboxes
+//! drop the duplicates. The relay keeps no position of its own: whatever is in the table has yet to be sent.
+//!
+//! Two relays would overtake each other's messages, so only the one with a lock in the database is active,
+//! and the others stand by. The time for which a relay has the lock is a *session*. Any failure of the
+//! database ends the session, and the next one starts from the first message in the table.
+//!
+//! - `session` is the loop that reads, publishes and deletes concurrently.
+//! - `queues` decides, without IO, which message may be sent next.
+//! - `store` is what the loop needs of a database. `postgres` and `mariadb` implement it. Their hard part is
+//!   to miss no message, although positions become visible in any order.
+//! - `log` lets PostgreSQL report commits, so that the relay hardly has to poll.
+//! - `maintenance` cleans up in the background, and `refusals` is the operator's side.
 
 #[cfg(feature = "postgres")]
 mod log;

@@ -103,7 +103,7 @@ pub(crate) struct Queues {
     recovered: BTreeSet<String>,
     /// The sizes of all messages in memory or in flight, and of confirmed messages that are not deleted from
     /// the outbox yet, by position.
-    held: HashMap<i64, usize>,
+    sizes: HashMap<i64, usize>,
     bytes: usize,
     confirmed: Vec<i64>,
     refused: Vec<Refusal>,
@@ -120,7 +120,7 @@ impl Queues {
             ready: VecDeque::new(),
             outages: BTreeMap::new(),
             recovered: BTreeSet::new(),
-            held: HashMap::new(),
+            sizes: HashMap::new(),
             bytes: 0,
             confirmed: Vec::new(),
             refused: Vec::new(),
@@ -133,11 +133,11 @@ impl Queues {
         let retried = self
             .outages
             .values()
-            .filter_map(|outage| self.held.get(&outage.position));
+            .filter_map(|outage| self.sizes.get(&outage.position));
         let retried: usize = retried.sum();
         let is_available = self.outages.len() < UNAVAILABLE_TOPICS && retried < RETRIED_BYTES;
         match is_available && self.bytes - retried < BYTES {
-            true => MESSAGES.saturating_sub(self.held.len()),
+            true => MESSAGES.saturating_sub(self.sizes.len()),
             false => 0,
         }
     }
@@ -151,11 +151,11 @@ impl Queues {
             // Earlier messages of the topic were dropped because of an outage, and have to be sent first.
             let is_left_out = self.outages.contains_key(&key.0) || self.recovered.contains(&key.0);
             let must_wait = is_left_out || stopped.contains(&key);
-            if must_wait || self.held.contains_key(&row.position) {
+            if must_wait || self.sizes.contains_key(&row.position) {
                 continue;
             }
             let size = OVERHEAD + row.message.payload.len();
-            self.held.insert(row.position, size);
+            self.sizes.insert(row.position, size);
             self.bytes += size;
             let queue = self.keys.entry(key.clone()).or_default();
             if queue.waiting.is_empty() && !queue.is_in_flight {
@@ -290,7 +290,7 @@ impl Queues {
 
     fn release(&mut self, positions: impl IntoIterator<Item = i64>) {
         for position in positions {
-            self.bytes -= self.held.remove(&position).unwrap_or_default();
+            self.bytes -= self.sizes.remove(&position).unwrap_or_default();
         }
     }
 
@@ -359,7 +359,7 @@ impl Queues {
 
     /// Whether the relay is idle until the outbox has new messages.
     pub(crate) fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.refused.is_empty() && self.recovered.is_empty() && !self.must_rewind
+        self.sizes.is_empty() && self.refused.is_empty() && self.recovered.is_empty() && !self.must_rewind
     }
 
     /// Stops sending.
@@ -456,10 +456,10 @@ pub(crate) mod tests {
                 .finish(row(one), Err(PublishError::Unavailable { reason }), self.now)
         }
 
-        fn held(&self) -> Vec<i64> {
-            let mut held: Vec<i64> = self.queues.held.keys().copied().collect();
-            held.sort_unstable();
-            held
+        fn in_memory(&self) -> Vec<i64> {
+            let mut positions: Vec<i64> = self.queues.sizes.keys().copied().collect();
+            positions.sort_unstable();
+            positions
         }
     }
 
@@ -494,7 +494,7 @@ pub(crate) mod tests {
         assert_eq!(world.queues.confirmed(), [3, 1, 2]);
         world.queues.forget(&[3, 1]);
         assert_eq!(world.queues.confirmed(), [2]);
-        assert_eq!(world.held(), [2, 4, 5, 6, 7]);
+        assert_eq!(world.in_memory(), [2, 4, 5, 6, 7]);
     }
 
     #[test]
@@ -508,7 +508,7 @@ pub(crate) mod tests {
         // The outbox was read before the refusal was stored.
         world.add("a5 b6");
         assert_eq!(world.sent(), "b4");
-        assert_eq!(world.held(), [3, 4, 6]);
+        assert_eq!(world.in_memory(), [3, 4, 6]);
         let refused = world.queues.refused();
         assert_eq!((refused[0].position, refused[0].key.as_str()), (1, "a"));
         world.queues.forget_refusals(refused.len());
@@ -533,7 +533,7 @@ pub(crate) mod tests {
             "c5",
             "an unavailable topic must send nothing before its retry is due"
         );
-        assert_eq!(world.held(), [2, 4, 5, 7]);
+        assert_eq!(world.in_memory(), [2, 4, 5, 7]);
         assert_eq!(world.queues.excluded_topics(), ["full"]);
 
         world.now = world.queues.next_retry().unwrap();

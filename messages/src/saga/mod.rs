@@ -1,8 +1,20 @@
 //! Sagas: sequences of transactions, and of calls to external services, that are compensated if a later one
 //! fails.
 //!
-//! A saga sends itself commands through the service's outbox, so it continues after any crash, in any process
-//! of the service. The readme says when to use a saga.
+//! A distributed transaction locks its rows until every service has voted. That does not suit a step that
+//! takes days, or that runs in a service which cannot prepare. A [`Saga`] commits each [`Step`] on its own
+//! instead, and if one fails, it runs the compensations of the earlier ones in reverse order. The price is
+//! isolation: other transactions see changes that are compensated later. So use a distributed transaction if
+//! a partial result must not be visible, or cannot be undone.
+//!
+//! The progress of a saga is a row in the service's database, and the saga moves on by sending itself
+//! commands through the service's outbox. A step's changes, the new row and the next command commit in one
+//! SQL transaction, so the saga continues after any crash, in any process of the service. A call to an
+//! external service cannot be part of that transaction. It may be repeated, always with the same [idempotency
+//! key](CallKeys).
+//!
+//! A step that keeps returning errors is retried like any message, and then waits for an operator, who uses
+//! [`Sagas`]. The repository's `docs/guides/sagas.md` has a whole example.
 
 mod command;
 mod operators;

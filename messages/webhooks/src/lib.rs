@@ -24,6 +24,8 @@
 //!
 //! Left out: other kinds of signatures; the time of a message, which appears only in its payload; and the
 //! order of messages, which no sender guarantees.
+//!
+//! The repository's `docs/guides/webhooks.md` is the guide.
 
 mod options;
 mod refusal;

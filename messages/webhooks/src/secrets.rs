@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
-use unanimo_messages::border::trim_secret;
+use unanimo_core::trim_secret;
 
 use crate::scheme::Scheme;
 use crate::signature::Keys;

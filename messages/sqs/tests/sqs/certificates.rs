@@ -1,4 +1,4 @@
-//! TLS, with the client that the README shows. The test server lacks TLS, so a proxy adds it.
+//! TLS, with the client that docs/reference/sqs.md shows. The test server lacks TLS, so a proxy adds it.
 
 use std::fs;
 

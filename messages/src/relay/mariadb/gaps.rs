@@ -66,7 +66,7 @@ impl Gaps {
         (!gaps.is_empty()).then(|| format!("(false{})", or_between(gaps)))
     }
 
-    /// Marks positions as read. `rows` must be in ascending order. True if there are more gaps now; the
+    /// Records positions as read. `rows` must be in ascending order. True if there are more gaps now; the
     /// caller then calls [`keep`](Self::keep) and [`merge`](Self::merge).
     pub(super) fn close(&mut self, rows: &[(i64, RowUse)]) -> bool {
         let before = self.gaps.len();

@@ -1,5 +1,5 @@
-//! The CloudEvents binding for Pub/Sub: the headers are attributes, the payload is the data, and the key is
-//! also the ordering key.
+//! Converts messages to and from those of Pub/Sub, using its CloudEvents binding: the headers are attributes,
+//! the payload is the data, and the key is also the ordering key.
 
 use google_cloud_pubsub::model::Message as PubSubMessage;
 use unanimo_messages::broker::EXTENSION as PREFIX;
