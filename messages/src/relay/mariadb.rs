@@ -103,10 +103,13 @@ impl MariaDbDatabase {
 }
 
 impl Maintenance for MariaDbDatabase {
-    async fn maintain(&self) -> Result<Option<String>, BoxError> {
+    async fn maintain(&self, migrates: bool) -> Result<Option<String>, BoxError> {
         let mut outbox = self.connect().await?;
         outbox.run(SETTINGS).await?;
         connection::delete_unlocked_keys(&mut outbox).await?;
+        if !migrates {
+            return Ok(None);
+        }
         outbox.apply_deferred_migrations().await
     }
 }

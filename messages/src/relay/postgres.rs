@@ -216,7 +216,7 @@ async fn check_server(sql: &Sql) -> Result<(), BoxError> {
 }
 
 impl Maintenance for PostgresDatabase {
-    async fn maintain(&self) -> Result<Option<String>, BoxError> {
+    async fn maintain(&self, migrates: bool) -> Result<Option<String>, BoxError> {
         let outbox = self.connect().await?;
         with_timeout(TIMEOUT, outbox.sql.client().batch_execute(SETTINGS)).await?;
         let (mut after, limit) = (Some(i64::MIN), i64::try_from(BATCH)?);
@@ -226,6 +226,9 @@ impl Maintenance for PostgresDatabase {
                 .first()
                 .ok_or("the database returned no row")?
                 .try_get(0)?;
+        }
+        if !migrates {
+            return Ok(None);
         }
         with_timeout(TIMEOUT, OUTBOX.apply_deferred(&mut outbox.sql.client())).await
     }
