@@ -131,6 +131,10 @@ const COUNT_STOPPED: &str = "select count(*) from unanimo_outbox_refused";
 
 const DELETE_RELEASED: &str = "delete from unanimo_outbox_refused where is_released";
 
+/// The columns that [`PostgresOutbox::message`] reads.
+const MESSAGE_COLUMNS: &str = "position, id::text, aggregatetype, aggregateid, type, payload, time, trace_parent, \
+                               transaction::text, content_type, headers";
+
 /// Builds a query for at most `$2` of `rows`, without the topics in `$1`. The payloads before the last row
 /// total at most `$3` bytes.
 ///
@@ -148,20 +152,19 @@ fn read(rows: &str, order: &str) -> String {
          order by {order} limit $2), \
          measured as (select *, count(*) over () as total, coalesce(sum(octet_length(payload)) \
          over (order by position rows between unbounded preceding and 1 preceding), 0) as bytes_before from found) \
-         select pg_current_snapshot()::text, exists (select from unanimo_outbox_refused where is_released), total, \
-         position, id::text, aggregatetype, aggregateid, type, payload, time, trace_parent, transaction::text, content_type, headers, \
-         'unanimo_outbox'::regclass::oid, current_setting('transaction_read_only')::boolean \
+         select {MESSAGE_COLUMNS}, total, pg_current_snapshot()::text as snapshot, \
+         exists (select from unanimo_outbox_refused where is_released) as is_released, \
+         'unanimo_outbox'::regclass::oid as outbox, current_setting('transaction_read_only')::boolean as is_read_only \
          from (values (true)) always left join (measured {HEADER_COLUMNS}) on bytes_before <= $3 order by position"
     )
 }
 
-/// The refused messages above the position `$1`, at most `$2`. The first fourteen columns are those of
-/// [`read`].
+/// The refused messages above the position `$1`, at most `$2`.
 static REFUSED: LazyLock<String> = LazyLock::new(|| {
     format!(
-        "select '', false, 1::bigint, one.position, id::text, one.aggregatetype, one.aggregateid, type, payload, one.time, \
-         trace_parent, transaction::text, content_type, headers, reason, refused.time from unanimo_outbox_refused refused \
-         join (unanimo_outbox one {HEADER_COLUMNS}) using (position) where position > $1 and not is_released order by position limit $2"
+        "select {MESSAGE_COLUMNS}, reason, refused_at \
+         from (select position, reason, time as refused_at from unanimo_outbox_refused where not is_released) refused \
+         join (unanimo_outbox {HEADER_COLUMNS}) using (position) where position > $1 order by position limit $2"
     )
 });
 
@@ -349,16 +352,17 @@ impl Store for PostgresStore {
         let first = found.first().ok_or("the database returned no snapshot")?;
         // A recreated table has a different advisory lock, and its rows may have transaction ids that precede
         // `read_until`.
-        if first.try_get::<_, u32>(14)? != self.table {
+        if first.try_get::<_, u32>("outbox")? != self.table {
             return Err("the table unanimo_outbox was recreated".into());
         }
         // After a switchover only a new connection reaches the primary, whose outbox has the new messages.
-        if first.try_get(15)? {
+        if first.try_get("is_read_only")? {
             return Err(READ_ONLY.into());
         }
-        let (snapshot, is_released): (String, bool) = (first.try_get(0)?, first.try_get(1)?);
+        let (snapshot, is_released): (String, bool) =
+            (first.try_get("snapshot")?, first.try_get("is_released")?);
         // Null if the row has no message.
-        let total: Option<i64> = first.try_get(2)?;
+        let total: Option<i64> = first.try_get("total")?;
         let rows = match total {
             None => Vec::new(),
             Some(_) => found
@@ -469,8 +473,8 @@ impl PostgresOutbox {
             Ok(RefusedMessage {
                 number: position,
                 message,
-                reason: row.try_get(14)?,
-                since: row.try_get(15)?,
+                reason: row.try_get("reason")?,
+                since: row.try_get("refused_at")?,
             })
         };
         rows.iter().map(refused).collect()
@@ -488,24 +492,25 @@ impl PostgresOutbox {
         Ok(row.try_get(0)?)
     }
 
+    /// Reads the [`MESSAGE_COLUMNS`] of a row.
     fn message(&self, row: &SqlRow) -> Result<OutboxRow, tokio_postgres::Error> {
-        let payload: Option<Vec<u8>> = row.try_get(8)?;
+        let payload: Option<Vec<u8>> = row.try_get("payload")?;
         let message = Message {
-            id: row.try_get(4)?,
+            id: row.try_get("id")?,
             source: self.source.clone(),
-            topic: row.try_get(5)?,
-            key: row.try_get(6)?,
-            kind: row.try_get(7)?,
-            time: row.try_get(9)?,
-            trace_parent: row.try_get(10)?,
-            transaction: row.try_get(11)?,
+            topic: row.try_get("aggregatetype")?,
+            key: row.try_get("aggregateid")?,
+            kind: row.try_get("type")?,
+            time: row.try_get("time")?,
+            trace_parent: row.try_get("trace_parent")?,
+            transaction: row.try_get("transaction")?,
             offset: None,
-            content_type: row.try_get(12)?,
-            headers: parse_headers(row.try_get(13)?),
+            content_type: row.try_get("content_type")?,
+            headers: parse_headers(row.try_get("headers")?),
             payload: payload.unwrap_or_default().into(),
         };
         Ok(OutboxRow {
-            position: row.try_get(3)?,
+            position: row.try_get("position")?,
             message,
         })
     }
