@@ -73,7 +73,7 @@ struct OutstandingDelivery<V> {
     bytes: usize,
 }
 
-/// The remaining capacity of a [`OutstandingDeliveries`].
+/// The remaining capacity of an [`OutstandingDeliveries`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
     /// Remaining deliveries.
@@ -146,7 +146,7 @@ impl<P, V> OutstandingDeliveries<P, V> {
     }
 }
 
-/// Guard of a delivery in a [`OutstandingDeliveries`], which removes the delivery when the guard is dropped.
+/// Guard of a delivery in an [`OutstandingDeliveries`], which removes the delivery when the guard is dropped.
 pub struct DeliveryGuard<P: Ord, V = ()> {
     outstanding: Arc<OutstandingDeliveries<P, V>>,
     position: P,

@@ -13,6 +13,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
+use unanimo_trace::FailureLog;
 
 use crate::message::Message;
 use crate::outage::Causes;
@@ -61,8 +62,8 @@ pub(crate) struct RelaySession {
     metrics: Arc<RelayMetrics>,
     /// When the database last answered all calls of an iteration.
     answered_at: watch::Sender<Instant>,
-    /// When each text was last logged.
-    reported: HashMap<String, Instant>,
+    /// The rate limit of each log line, by its text.
+    log_limits: HashMap<String, FailureLog>,
     /// The logged causes of each topic's outage.
     causes: HashMap<String, Causes>,
 }
@@ -81,7 +82,7 @@ impl RelaySession {
             busy_backoff: Backoff::new(BUSY_POLL_INTERVAL, IDLE_POLL_INTERVAL),
             metrics,
             answered_at,
-            reported: HashMap::new(),
+            log_limits: HashMap::new(),
             causes: HashMap::new(),
         }
     }
@@ -236,19 +237,16 @@ impl RelaySession {
         }
     }
 
-    /// Rate limit for equal log lines. Returns true, and records the time, unless the text was logged
-    /// recently.
+    /// Whether a line with this text may be logged now, which counts against its rate limit.
     fn admit_log_line(&mut self, text: String) -> bool {
-        let now = Instant::now();
-        if self.reported.len() >= REPORTS {
-            self.reported.clear();
+        if self.log_limits.len() >= REPORTS {
+            self.log_limits.clear();
         }
-        let before = self.reported.get(&text);
-        let is_new = before.is_none_or(|before| now > *before + REPORT_INTERVAL);
-        if is_new {
-            self.reported.insert(text, now);
-        }
-        is_new
+        let limit = self
+            .log_limits
+            .entry(text)
+            .or_insert(FailureLog::once_per(REPORT_INTERVAL));
+        limit.admit().is_some()
     }
 }
 
