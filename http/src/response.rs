@@ -145,7 +145,7 @@ mod tests {
     use http::Request;
 
     use super::*;
-    use crate::caller::Caller;
+    use crate::identity::Caller;
     use crate::identity::CallerKey;
 
     /// A client may retry a request after an upgrade, so the derivation of ids and keys must never change,
@@ -166,8 +166,7 @@ mod tests {
             identity.key.as_str(),
             "fd5b3fc9422f35ea1923bf30289971a1c97123a248289d7a8757877401736a02"
         );
-        let byte = |index| u8::from_str_radix(&RECORD[index..index + 2], 16).unwrap();
-        let record: Vec<u8> = (0..RECORD.len()).step_by(2).map(byte).collect();
+        let record = hex::decode(RECORD).unwrap();
         let stored = StoredResponse::decrypt(&record, &identity.cipher).unwrap();
         let repeated = stored.replay(&identity).unwrap();
         assert_eq!(

@@ -2,8 +2,7 @@
 //! that confirms immediately: `cargo run --release -p unanimo-messages --example outbox_rates -- [SECONDS
 //! [BACKLOG]] [--loads] [--json]`
 
-mod rates;
-
+use unanimo_broker_suite::rates;
 use unanimo_messages::{BoxError, Delivery, Message, PublishError, Publisher, SubscribeError, Subscriber};
 
 struct Broker;

@@ -103,10 +103,6 @@ mod copied_tables;
 mod dead_letters;
 mod gauge_share;
 mod inbox;
-#[cfg(all(test, any(feature = "mariadb", feature = "postgres")))]
-#[allow(clippy::unwrap_used)]
-#[path = "../tests/brokers/log.rs"]
-mod log;
 mod message;
 mod outage;
 mod outbox;

@@ -8,8 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum, value_parser};
+use guarantees::{drop_at_each_await, send_concurrently};
+use kills::{kill_while_serving, serve_as_child};
 use serde_json::{Value, json};
+use shop::{Shop, long_timeouts};
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_service_database::world::World;
 
 #[path = "../../tests/idempotency/client.rs"]
 mod client;
@@ -17,24 +21,10 @@ mod client;
 mod guarantees;
 #[path = "../../tests/idempotency/kills.rs"]
 mod kills;
-#[path = "../../../messages/examples/rates/quartiles.rs"]
-mod quartiles;
 mod rates;
-#[path = "../../../messages/tests/messages/servers.rs"]
-mod servers;
-#[path = "../../../messages/tests/messages/inbox/session.rs"]
-mod session;
 #[allow(dead_code, reason = "only the tests make the shop's handlers fail")]
 #[path = "../../tests/idempotency/shop.rs"]
 mod shop;
-#[allow(dead_code, reason = "the inbox tests share this module")]
-#[path = "../../../messages/tests/messages/inbox/world.rs"]
-mod world;
-
-use guarantees::{drop_at_each_await, send_concurrently};
-use kills::{kill_while_serving, serve_as_child};
-use shop::{Shop, long_timeouts};
-use world::World;
 
 /// Orders per wave, whose requests are sent concurrently. With 128 requests per order, both processes reach
 /// the default `in_flight`.

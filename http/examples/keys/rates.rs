@@ -10,14 +10,14 @@ use axum::routing::post;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use unanimo_broker_suite::rates::quartiles;
 use unanimo_http::{BoxError, Connection as _, Dialect, IdempotencyOptions, Transaction};
 use unanimo_messages::{Sql as _, Value};
+use unanimo_service_database::session::{Service, Session};
 use unanimo_sql::DatabasePool;
 
 use crate::TrialResult;
 use crate::client::Client;
-use crate::quartiles::quartiles;
-use crate::session::{Service, Session};
 use crate::shop::Shop;
 
 /// The numbers of concurrent clients.

@@ -9,10 +9,10 @@ use http::Request;
 use http::header::RETRY_AFTER;
 use tokio::time::timeout;
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::world::World;
 
-use crate::servers::TIMEOUT;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_content_never_arrives_is_refused() {

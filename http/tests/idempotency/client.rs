@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};
-
-use crate::servers::TIMEOUT;
+use unanimo_service_database::servers::TIMEOUT;
 
 pub(crate) struct Client(BufReader<TcpStream>);
 

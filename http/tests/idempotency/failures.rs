@@ -7,9 +7,9 @@ use axum::Router;
 use http::header::RETRY_AFTER;
 use tokio::sync::SemaphorePermit;
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_service_database::world::World;
 
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_request_rolls_back_and_can_be_retried() {

@@ -8,12 +8,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::block_in_place;
 use unanimo_harness::MariaDbServer;
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::world::World;
 
 use crate::guarantees::drop_at_each_await;
 use crate::kills::{kill_while_serving, serve_as_child};
-use crate::servers::folder;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_is_refused_while_the_original_is_in_flight() {

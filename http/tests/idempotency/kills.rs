@@ -10,11 +10,11 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 use unanimo_harness::{PortBlock, exit_with_parent};
 use unanimo_http::Dialect;
+use unanimo_service_database::session::Service;
+use unanimo_service_database::world::World;
 
 use crate::client::Client;
-use crate::session::Service;
 use crate::shop::{Shop, long_timeouts};
-use crate::world::World;
 
 /// Environment variable with the address and the database of a serving child process.
 const SHOP_VARIABLE: &str = "UNANIMO_SHOP";

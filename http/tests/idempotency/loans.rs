@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::post;
+use unanimo_harness::Log;
 use unanimo_http::{Dialect, IdempotencyOptions, Transaction};
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::World;
 
-use crate::log;
 use crate::mistakes::{MOVES, endings, serve_tenant, set_up};
-use crate::session::Session;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 const ROUTE: &str = "/orders/{number}/{plan}";
 
@@ -67,13 +67,13 @@ async fn each_request_finds_a_fresh_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_handler_runs_beside_a_table_that_keeps_aborted_rows() {
-    log::start();
+    Log::of_process();
     let shop = Shop::new(World::new(Dialect::MariaDb, "engines").await).await;
     let process = shop.start(long_timeouts());
     shop.world.run("alter table orders engine = MyISAM").await;
     assert_eq!(send(&process, order(1, "fail")).await.status, 503);
     assert_eq!(shop.orders().await, [0, 0]);
-    assert!(log::lines(&["alter table orders engine = InnoDB"]) > 0);
+    assert!(Log::of_process().count(&["alter table orders engine = InnoDB"]) > 0);
     shop.world.run("alter table orders engine = InnoDB").await;
     assert_eq!(send(&process, order(1, "succeed")).await.status, 201);
 }

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use tracing::{Instrument as _, info_span};
+use unanimo_harness::Log;
 use unanimo_http::{Dialect, IdempotencyOptions};
+use unanimo_service_database::world::World;
 
-use crate::log;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 /// Sends orders that get 503, and checks that their cause is logged with a rate limit.
 async fn assert_logged(process: &Router, numbers: impl Iterator<Item = i64>, cause: &str) {
@@ -17,12 +17,12 @@ async fn assert_logged(process: &Router, numbers: impl Iterator<Item = i64>, cau
         let answer = send(process, order(number, "wait")).instrument(info_span!("logged_failures"));
         assert_eq!(answer.await.status, 503);
     }
-    log::assert_rate_limited(&["logged_failures", cause], begun);
+    Log::of_process().assert_rate_limited(&["logged_failures", cause], begun);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn timeouts_overload_and_database_errors_are_logged_with_a_rate_limit() {
-    log::start();
+    Log::of_process();
     let shop = Shop::new(World::new(Dialect::Postgres, "logged").await).await;
     let narrow = shop.start(IdempotencyOptions {
         in_flight: 1,

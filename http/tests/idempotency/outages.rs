@@ -2,23 +2,20 @@
 
 use http::header::RETRY_AFTER;
 use tokio::task::block_in_place;
-use unanimo_harness::{MariaDbServer, PostgresServer};
+use unanimo_harness::{MariaDbServer, PostgresServer, Proxy};
 use unanimo_http::Dialect;
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::session::Service;
+use unanimo_service_database::world::World;
 
 use crate::absent_standby::AbsentStandby;
-use crate::network::TcpProxy;
-use crate::servers::folder;
-use crate::session::Service;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_its_database_a_service_asks_for_a_retry() {
     for mut world in World::both("outage").await {
-        let (_, location) = world.url.split_once('@').unwrap();
-        let (server, _) = location.split_once('/').unwrap();
-        let network = TcpProxy::start(server.to_owned()).await;
-        world.database = Service::new(&world.url.replace(server, &network.address)).await;
+        let (network, url) = Proxy::for_url(&world.url).await;
+        world.database = Service::new(&url).await;
         let shop = Shop::new(world).await;
         let process = shop.start(long_timeouts());
         let before = send(&process, order(1, "succeed")).await;
@@ -27,7 +24,7 @@ async fn without_its_database_a_service_asks_for_a_retry() {
         let service = process.clone();
         let interrupted = tokio::spawn(async move { send(&service, order(2, "wait")).await });
         shop.waiting.acquire().await.unwrap().forget();
-        network.switch(false);
+        network.set_up(false);
         shop.resume.add_permits(1);
         for answer in [
             interrupted.await.unwrap(),
@@ -38,7 +35,7 @@ async fn without_its_database_a_service_asks_for_a_retry() {
             assert_eq!(answer.headers[RETRY_AFTER], "1");
         }
 
-        network.switch(true);
+        network.set_up(true);
         assert_eq!(send(&process, order(1, "succeed")).await, before);
         assert_eq!(send(&process, order(2, "wait")).await.status, 201);
         assert_eq!(shop.orders().await, [2, 2]);

@@ -12,10 +12,10 @@ use unanimo_http::{
     BoxError, Caller, Connection, Database, Dialect, Idempotency, IdempotencyOptions, Transaction,
 };
 use unanimo_messages::{Row, Sql, Value};
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::World;
 
-use crate::session::{Service, Session};
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 struct OwnDriver(Service);
 

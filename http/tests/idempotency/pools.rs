@@ -8,11 +8,11 @@ use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection as _, PgConnection};
 use unanimo_http::{Caller, Dialect, Idempotency, Transaction};
 use unanimo_messages::{PostgresConnection, PostgresConnector};
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::World;
 
 use crate::failures::assert_deferred_refusals_are_final;
-use crate::session::Session;
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 /// Places an order within a savepoint of the layer's transaction.
 async fn place(mut sql: Transaction<PgConnection>, Path((number, plan)): Path<(i64, String)>) -> StatusCode {

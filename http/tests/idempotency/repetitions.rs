@@ -7,11 +7,11 @@ use http::Request;
 use tokio::time::timeout;
 use unanimo_http::{Dialect, IdempotencyOptions};
 use unanimo_messages::{Connection as _, Sql as _};
+use unanimo_service_database::servers::{TIMEOUT, numbers};
+use unanimo_service_database::world::World;
 
 use crate::guarantees::send_concurrently;
-use crate::servers::{TIMEOUT, numbers};
 use crate::shop::{Shop, long_timeouts, order, send};
-use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_duplicates_have_one_effect_and_equal_responses() {

@@ -5,9 +5,9 @@ use http::Request;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use sha2::{Digest as _, Sha256};
 use unanimo_http::{Connection as _, Dialect};
+use unanimo_service_database::world::World;
 
 use crate::shop::{Answer, Shop, long_timeouts, send};
-use crate::world::World;
 
 const PATH: &str = "/orders/1/succeed";
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -209,15 +209,8 @@ async fn records_are_shared_with_processes_that_know_only_the_exact_fingerprint(
     let mut text = [&exact[..], &[0, 201], &[0; 8], b"stored"].concat();
     key.seal_in_place_append_tag(nonce(), Aad::from([1]), &mut text)
         .unwrap();
-    let record: Vec<_> = head
-        .iter()
-        .chain(&text)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    let update = format!(
-        "update unanimo_http_responses set response = decode('{}', 'hex')",
-        record.concat()
-    );
+    let record = hex::encode([&head[..], &text].concat());
+    let update = format!("update unanimo_http_responses set response = decode('{record}', 'hex')");
     shop.world.run(&update).await;
     assert_eq!(&*call(content).await.content, b"stored");
     assert_eq!(call("{}").await.status, 422);

@@ -19,10 +19,9 @@ use tower::ServiceExt as _;
 use unanimo_http::{
     Caller, Dialect, Idempotency, IdempotencyKey, IdempotencyOptions, Transaction, create_tables,
 };
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::World;
 use uuid::Uuid;
-
-use crate::session::{Service, Session};
-use crate::world::World;
 
 /// The service, with its database. Each of its routers simulates a process.
 pub(crate) struct Shop {

@@ -4,23 +4,21 @@
 #[allow(clippy::unwrap_used)]
 #[path = "../tests/kafka/admin.rs"]
 mod admin;
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
 
-use unanimo_harness::KafkaBroker;
+use unanimo_broker_suite::rates;
+use unanimo_harness::{KafkaBroker, fresh_folder};
 use unanimo_messages::BoxError;
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
     // The default limit is a little too low for a payload of 1 MiB with its headers.
     let settings = [
         ("message.max.bytes", "2097152"),
         ("group.initial.rebalance.delay.ms", "0"),
     ];
-    let server = KafkaBroker::start(&folder, &settings)?;
+    let server = KafkaBroker::start(&fresh_folder(), &settings)?;
     let mut kafka = KafkaOptions::new(server.address());
     kafka.start = Some(Start::First);
     let connect = async |topic: &str| -> Result<_, BoxError> {

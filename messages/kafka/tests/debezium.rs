@@ -2,10 +2,6 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-#[allow(dead_code, reason = "several crates share this module")]
-#[path = "../../tests/brokers/support.rs"]
-mod support;
-
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Mutex;
@@ -13,14 +9,12 @@ use std::time::Duration;
 
 use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
-use unanimo_harness::{DebeziumServer, KafkaBroker, PostgresServer};
+use unanimo_harness::{DebeziumServer, KafkaBroker, PostgresServer, fresh_folder};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnection,
     PostgresConnector, Relay, RelayOptions, create_consumer_tables,
 };
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
-
-use support::fresh_folder;
 
 const PAGE: &str = include_str!("../../../docs/guides/debezium.md");
 

@@ -1,19 +1,16 @@
 //! Measures how fast a relay sends an outbox to a local NATS server: `cargo run --release -p
 //! unanimo-messages-nats --example nats_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
-
 use async_nats::jetstream::stream::Config;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::rates;
+use unanimo_harness::{NatsServer, fresh_folder};
 use unanimo_messages::BoxError;
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
-    let server = NatsServer::start(&folder, &[])?;
+    let server = NatsServer::start(&fresh_folder(), &[])?;
     let jetstream = async_nats::jetstream::new(async_nats::connect(server.url()).await?);
     let mut nats = NatsOptions::new(server.url());
     nats.start = Some(Start::First);

@@ -2,64 +2,37 @@
 //! rates: `cargo run --release -p unanimo-messages-pubsub --example pubsub_rates -- [SECONDS [BACKLOG]]
 //! [--loads] [--json]`
 
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
+#[allow(clippy::unwrap_used)]
+#[path = "../tests/pubsub/admin.rs"]
+mod admin;
 
-use google_cloud_auth::credentials::anonymous;
-use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
-use google_cloud_pubsub::model::ExpirationPolicy;
-use unanimo_harness::PubSubServer;
+use std::cell::RefCell;
+use std::collections::HashSet;
+
+use unanimo_broker_suite::rates;
+use unanimo_harness::{PubSubServer, fresh_folder, target_tmp};
 use unanimo_messages::BoxError;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
-    // The tests build the server in `target/tmp`, and this program is in `target/PROFILE/examples`.
-    let program = std::env::current_exe()?;
-    let target = program.ancestors().nth(3).ok_or("run this example with cargo")?;
-    let server = PubSubServer::start(&folder, &target.join("tmp"))?;
-    let (endpoint, nobody) = (
-        format!("http://{}", server.address()),
-        anonymous::Builder::new().build(),
-    );
+    let server = PubSubServer::start(&fresh_folder(), &target_tmp()?)?;
+    let endpoint = format!("http://{}", server.address());
     let pubsub = PubSubOptions {
         endpoint: endpoint.clone(),
-        credentials: Some(nobody.clone()),
+        credentials: Some(admin::nobody()),
         ..PubSubOptions::new("shop", "none")
     };
     // Fails only if a provider is installed already.
     #[allow(deprecated, reason = "the adapter installs the same provider")]
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let topics = TopicAdmin::builder()
-        .with_endpoint(&endpoint)
-        .with_credentials(nobody.clone())
-        .build()
-        .await?;
-    let subscriptions = SubscriptionAdmin::builder()
-        .with_endpoint(&endpoint)
-        .with_credentials(nobody)
-        .build()
-        .await?;
-    let connect = async |topic: &str| -> Result<_, BoxError> {
-        let name = format!("projects/shop/topics/{topic}");
-        if topics
-            .list_topic_subscriptions()
-            .set_topic(&name)
-            .send()
-            .await
-            .is_err()
-        {
-            topics.create_topic().set_name(&name).send().await?;
-            subscriptions
-                .create_subscription()
-                .set_name(format!("projects/shop/subscriptions/{topic}"))
-                .set_topic(name)
-                .set_enable_message_ordering(true)
-                .set_expiration_policy(ExpirationPolicy::new())
-                .send()
-                .await?;
+    let topics = RefCell::new(HashSet::new());
+    let connect = async |topic: &str| {
+        let is_new = topics.borrow_mut().insert(topic.to_owned());
+        if is_new {
+            admin::create_topic(&endpoint, topic).await;
+            admin::create_subscription(&endpoint, admin::safe_subscription(topic, topic)).await;
         }
         Ok(PubSubPublisher::new(pubsub.clone()))
     };

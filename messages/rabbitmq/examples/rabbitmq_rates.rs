@@ -1,20 +1,17 @@
 //! Measures how fast a relay sends an outbox to a local RabbitMQ server: `cargo run --release -p
 //! unanimo-messages-rabbitmq --example rabbitmq_rates -- [SECONDS [BACKLOG]] [--loads] [--json]`
 
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
-
 use lapin::options::QueuePurgeOptions;
 use lapin::{Connection, ConnectionProperties};
-use unanimo_harness::RabbitMqServer;
+use unanimo_broker_suite::rates;
+use unanimo_harness::{RabbitMqServer, fresh_folder};
 use unanimo_messages::{BoxError, Message, Publisher as _};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
-    let server = RabbitMqServer::start(&folder)?;
+    let server = RabbitMqServer::start(&fresh_folder())?;
     let connection = Connection::connect(&server.url(), ConnectionProperties::default()).await?;
     let rabbitmq = RabbitMqOptions::new(server.url());
     let connect = async |topic: &str| -> Result<_, BoxError> {

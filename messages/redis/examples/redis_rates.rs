@@ -2,18 +2,15 @@
 //! confirms: `cargo run --release -p unanimo-messages-redis --example redis_rates -- [SECONDS [BACKLOG]]
 //! [--loads] [--json]`
 
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
-
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::rates;
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::BoxError;
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
-    let server = RedisServer::start(&folder, &[])?;
+    let server = RedisServer::start(&fresh_folder(), &[])?;
     let mut redis = RedisOptions::new(server.url());
     redis.start = Some(Start::First);
     let connect = async |_: &str| Ok(RedisPublisher::new(redis.clone()));

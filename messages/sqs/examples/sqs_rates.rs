@@ -4,22 +4,17 @@
 
 #[path = "../tests/sqs/client.rs"]
 mod client;
-#[path = "../../examples/rates/mod.rs"]
-mod rates;
 
 use aws_sdk_sqs::types::QueueAttributeName::{FifoQueue, MessageRetentionPeriod};
-use unanimo_harness::SqsServer;
+use unanimo_broker_suite::rates;
+use unanimo_harness::{SqsServer, fresh_folder, target_tmp};
 use unanimo_messages::BoxError;
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let options = rates::Options::parse()?;
-    let folder = std::env::temp_dir().join(format!("unanimo-relay-rates-{}", std::process::id()));
-    // The tests install the server in `target/tmp`, and this program is in `target/PROFILE/examples`.
-    let program = std::env::current_exe()?;
-    let target = program.ancestors().nth(3).ok_or("run this example with cargo")?;
-    let server = SqsServer::start(&folder, &target.join("tmp"))?;
+    let server = SqsServer::start(&fresh_folder(), &target_tmp()?)?;
     let sqs = SqsOptions::new(client::client(&server.address()));
     let connect = async |topic: &str| -> Result<_, BoxError> {
         let create = sqs.client.create_queue().queue_name(format!("{topic}.fifo"));

@@ -222,9 +222,9 @@ impl<D: OutboxDatabase> RelayTask<D> {
 mod tests {
     use metrics_util::debugging::{DebugValue, DebuggingRecorder};
     use tokio::time::sleep;
+    use unanimo_harness::Log;
 
     use super::*;
-    use crate::log;
     use crate::relay::session::tests::{EmptyOutbox, NullPublisher};
 
     /// A database that is frozen, except in the eleventh minute, when another relay is active.
@@ -247,14 +247,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_outage_of_the_database_is_logged_once_even_if_each_attempt_is_slow() {
-        log::start();
+        Log::of_process();
         let recorder = DebuggingRecorder::new();
         let _here = ::metrics::set_default_local_recorder(&recorder);
         let begun = Instant::now();
         let relay = Relay::run(FreezingDatabase { begun }, Arc::new(NullPublisher), 1);
         for outages in [1, 2] {
             sleep(Duration::from_secs(600)).await;
-            let lines = log::lines(&["relay session failed", "the freezing database"]);
+            let lines = Log::of_process().count(&["relay session failed", "the freezing database"]);
             assert_eq!(lines, outages);
             // The relay logs the outage once, but the counter keeps rising.
             let mut values = recorder.snapshotter().snapshot().into_vec().into_iter();

@@ -285,9 +285,9 @@ pub(crate) mod tests {
 
     use tokio::sync::{Notify, mpsc};
     use tokio::time::sleep;
+    use unanimo_harness::Log;
 
     use super::*;
-    use crate::log;
     use crate::message::Message;
     use crate::publisher::Publisher;
     use crate::relay::queues::Refusal;
@@ -561,7 +561,7 @@ pub(crate) mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_second_outage_within_a_minute_is_logged_for_each_topic() {
-        log::start();
+        Log::of_process();
         let (sender, new) = mpsc::unbounded_channel();
         let mut store = OutboxWithLog {
             new,
@@ -573,7 +573,8 @@ pub(crate) mod tests {
         });
         let session = session(broker, 9);
         let (stop, mut stopped) = watch::channel(false);
-        let logged = |event: &str| ["topic=left", "topic=right"].map(|topic| log::lines(&[event, topic]));
+        let logged =
+            |event: &str| ["topic=left", "topic=right"].map(|topic| Log::of_process().count(&[event, topic]));
         let sending = async {
             for (texts, outages) in [(["left/a1", "right/b2"], 1), (["left/a3", "right/b4"], 2)] {
                 for text in texts {

@@ -14,11 +14,9 @@ use sha2::Sha256;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
+use unanimo_harness::Log;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_webhooks::{SecretError, WebhookOptions, WebhookSubscriber, webhooks};
-
-#[path = "../../tests/brokers/log.rs"]
-mod log;
 
 /// Long enough for a machine that stalls.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -409,7 +407,7 @@ async fn a_refusal_names_a_stopped_consumer() {
 
 #[tokio::test]
 async fn a_changed_secret_needs_no_restart() {
-    log::start();
+    Log::of_process();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("secrets");
     let mut options = WebhookOptions::new::<String>("payments", []);
@@ -424,14 +422,14 @@ async fn a_changed_secret_needs_no_restart() {
         );
     }
     let path = file.to_str().unwrap();
-    assert_eq!(log::lines(&["cannot read webhook secrets", path]), 1);
+    assert_eq!(Log::of_process().count(&["cannot read webhook secrets", path]), 1);
     fs::write(&file, "whsec_%").unwrap();
     assert_eq!(
         send(address, &request).await.0,
         503,
         "a file without a valid secret must yield 503"
     );
-    assert_eq!(log::lines(&["cannot read webhook secrets", path]), 2);
+    assert_eq!(Log::of_process().count(&["cannot read webhook secrets", path]), 2);
     fs::write(&file, secret(b"old")).unwrap();
     assert_eq!(send(address, &request).await.0, 401);
     fs::write(

@@ -2,9 +2,9 @@
 
 use unanimo_harness::PortBlock;
 use unanimo_messages::Dialect;
+use unanimo_service_database::servers::url;
 
 use crate::program::run;
-use crate::servers::url;
 
 #[tokio::test]
 async fn errors_name_the_remedy_and_no_password() {

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use async_nats::jetstream::stream::Config;
 use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
+use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database as _, Dialect, Event, Inbox, Message,
     Outbox,
 };
-use unanimo_messages_nats::NatsSubscriber;
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::world::World;
 
 use crate::program::{RelayProcess, run};
-use crate::server::{SERVER, create_stream, options};
-use crate::servers::TIMEOUT;
-use crate::world::{World, wait_until};
+use crate::server::{create_stream, subscribe};
 
 const TOPIC: &str = "orders";
 
@@ -49,7 +48,7 @@ impl Billing {
             attempts: 1,
             ..ConsumerOptions::default()
         };
-        let subscriber = NatsSubscriber::new(options(&SERVER.url()), TOPIC, "billing");
+        let subscriber = subscribe(TOPIC, "billing");
         let consumer = Consumer::new(inbox, subscriber, world.database.clone()).options(consumer_options);
         // The task ends with the test.
         tokio::spawn(consumer.run(handler, std::future::pending()));
@@ -76,7 +75,7 @@ async fn operators_retry_a_dead_letter_and_drop_a_refused_message() {
     let database = world.url.replace("postgres@", "postgres:hidden@");
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
-    create_stream(&SERVER.url(), TOPIC, Config::default()).await;
+    create_stream(TOPIC).await;
     let relay = RelayProcess::start(&database);
     relay.hang_up().await;
     let mut billing = Billing::start(&world);

@@ -11,16 +11,4 @@ mod letters;
 mod output;
 mod program;
 mod sagas;
-#[allow(dead_code)]
-#[path = "../../../nats/tests/nats/server.rs"]
 mod server;
-#[path = "../../../tests/messages/servers.rs"]
-mod servers;
-#[path = "../../../tests/messages/inbox/session.rs"]
-mod session;
-#[allow(dead_code)]
-#[path = "../../../tests/brokers/support.rs"]
-mod support;
-#[allow(dead_code)]
-#[path = "../../../tests/messages/inbox/world.rs"]
-mod world;

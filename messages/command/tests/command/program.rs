@@ -4,9 +4,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use unanimo_harness::{PortBlock, Processes, Program, StartOptions};
+use unanimo_service_database::servers::TIMEOUT;
 
 use crate::server::SERVER;
-use crate::servers::TIMEOUT;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_unanimo-messages");
 const DATABASE: &str = "UNANIMO_DATABASE";

@@ -3,17 +3,16 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use async_nats::jetstream::stream::Config;
 use serde_json::Value;
+use unanimo_harness::wait_until;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Sagas, Status, Step, create_saga_tables};
 use unanimo_messages::{BoxError, Connection as _, ConsumerOptions, Dialect, Outbox};
-use unanimo_messages_nats::NatsSubscriber;
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::World;
 
 use crate::letters::list;
 use crate::program::{RelayProcess, run};
-use crate::server::{SERVER, create_stream, options};
-use crate::session::Session;
-use crate::world::{World, wait_until};
+use crate::server::{create_stream, subscribe};
 
 const SAGA: &str = "payments";
 
@@ -32,13 +31,13 @@ async fn operators_skip_a_step_or_compensate_its_saga() {
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
     create_saga_tables(&mut sql).await.unwrap();
-    create_stream(&SERVER.url(), SAGA, Config::default()).await;
+    create_stream(SAGA).await;
     let _relay = RelayProcess::start(&world.url);
     let consumer_options = ConsumerOptions {
         attempts: 1,
         ..ConsumerOptions::default()
     };
-    let subscriber = NatsSubscriber::new(options(&SERVER.url()), SAGA, SAGA);
+    let subscriber = subscribe(SAGA, SAGA);
     let running = payments().run(subscriber, world.database.clone(), consumer_options, pending());
     // The task ends with the test.
     tokio::spawn(running);
@@ -104,7 +103,7 @@ async fn operators_repeat_a_call_whose_key_may_have_expired() {
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
     create_saga_tables(&mut sql).await.unwrap();
-    create_stream(&SERVER.url(), CHARGES, Config::default()).await;
+    create_stream(CHARGES).await;
     let _relay = RelayProcess::start(&world.url);
     let charge = async |_: CallKeys, _: &mut u32| -> Result<Progress, BoxError> { Ok(Progress::Done) };
     let charges: Arc<Saga<Session, u32>> = Arc::new(Saga::new(CHARGES).step(Step::call("charge", charge)));
@@ -118,7 +117,7 @@ async fn operators_repeat_a_call_whose_key_may_have_expired() {
     let early = run(&world.url, &repeat).await;
     assert!(early.error.contains("does not need an operator"), "{early:?}");
 
-    let subscriber = NatsSubscriber::new(options(&SERVER.url()), CHARGES, CHARGES);
+    let subscriber = subscribe(CHARGES, CHARGES);
     // The task ends with the test.
     tokio::spawn(charges.run(
         subscriber,
@@ -147,10 +146,10 @@ async fn operators_end_a_saga_that_waits_for_a_message() {
     let mut sql = world.connect().await;
     Outbox::create_tables(&mut sql).await.unwrap();
     create_saga_tables(&mut sql).await.unwrap();
-    create_stream(&SERVER.url(), DELIVERIES, Config::default()).await;
+    create_stream(DELIVERIES).await;
     let _relay = RelayProcess::start(&world.url);
     let deliveries = Arc::new(Saga::new(DELIVERIES).step(Step::new("deliver", deliver)));
-    let subscriber = NatsSubscriber::new(options(&SERVER.url()), DELIVERIES, DELIVERIES);
+    let subscriber = subscribe(DELIVERIES, DELIVERIES);
     let running = Arc::clone(&deliveries).run(
         subscriber,
         world.database.clone(),

@@ -3,14 +3,14 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use unanimo_harness::KafkaBroker;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_harness::{KafkaBroker, fresh_folder};
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 
 use crate::admin;
 use crate::server::{QUICK, create_topic, options, options_at, producer, send, subscribe};
-use crate::suite::{Broker, suite};
-use crate::support::fresh_folder;
 
 suite!(Kafka);
 

@@ -7,18 +7,18 @@ use rdkafka::message::Headers as _;
 use rdkafka::producer::Producer as _;
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 use tokio::time::timeout;
+use unanimo_broker_suite::guarantees::{settle_in_order, whole_message};
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, number, receive};
+use unanimo_harness::wait_until;
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 
 use crate::admin::{self, config};
-use crate::guarantees::{settle_in_order, whole_message};
-use crate::orders::until;
-use crate::outcomes::publish;
 use crate::server::{
     SERVER, create_topic, delete_records, options, producer, publisher, send, send_event, subscribe,
     until_committed,
 };
-use crate::support::{TIMEOUT, message, number, receive};
 
 /// Reads a partition from its first record, without the adapter.
 fn reader(topic: &str, partition: i32) -> StreamConsumer {
@@ -172,7 +172,7 @@ async fn the_gaps_of_a_compacted_topic_are_no_loss() {
     for (key, n) in [(b"a", 9), (b"a", 9), (b"a", 1), (b"b", 2)] {
         send_event(&producer, name, key, n).await;
     }
-    until(async || {
+    wait_until("the compaction", async || {
         // Closes the active segment, which is never compacted.
         send_event(&producer, name, b"c", 3).await;
         reader(name, 0).recv().await.unwrap().offset() == 3

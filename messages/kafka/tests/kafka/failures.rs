@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use unanimo_broker_suite::outcomes::{assert_failure, outcome, publish, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{message, number, receive};
 use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, Start};
 
 use crate::admin;
-use crate::outcomes::{assert_failure, outcome, publish, refusal, subscription_refusal};
 use crate::server::{
     SERVER, create_topic, options, publisher, set_topic, subscribe, until_committed, until_outcome,
 };
-use crate::support::{message, number, receive};
 
 async fn refused_subscription(options: KafkaOptions, topic: &str) -> (bool, String) {
     subscription_refusal(subscribe(options, topic)).await

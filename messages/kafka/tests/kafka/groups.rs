@@ -8,17 +8,17 @@ use rdkafka::admin::{AdminOptions, NewPartitions};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
+use unanimo_broker_suite::guarantees::{receive_nth, settle_in_order};
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_kafka::{KafkaOptions, KafkaSubscriber};
 
 use crate::admin::{admin, until_led};
-use crate::guarantees::{receive_nth, settle_in_order};
-use crate::outcomes::publish;
 use crate::server::{
     SERVER, create_filled_topic, create_topic, next_number, options, options_at, publisher, subscribe,
     until_committed,
 };
-use crate::support::{TIMEOUT, message, next_delivery, number, receive};
 
 #[tokio::test]
 async fn redelivery_starts_at_the_first_unacknowledged_message() {

@@ -2,19 +2,19 @@
 
 use std::fs;
 
-use unanimo_harness::KafkaBroker;
+use unanimo_broker_suite::guarantees::settle_in_order;
+use unanimo_broker_suite::orders::Orders;
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{KafkaBroker, fresh_folder};
 use unanimo_messages::{Inbox, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 
 use crate::admin::{create_topic, until_led};
-use crate::guarantees::settle_in_order;
-use crate::orders::Orders;
 use crate::server::{
     QUICK, SERVER, create_filled_topic, delete_records, next_number, options, options_at, publisher,
     run_remedy, set_topic, subscribe, until_committed, until_committed_at, until_outcome, until_stopped,
 };
 use crate::stored_offsets::create_schema;
-use crate::support::{fresh_folder, message};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_with_its_defaults_is_killed_and_loses_nothing() {

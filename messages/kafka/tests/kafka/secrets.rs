@@ -7,16 +7,15 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use unanimo_harness::{KafkaBroker, KafkaListener};
+use unanimo_broker_suite::outcomes::{wait_for_delivery, wait_for_error};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{KafkaBroker, KafkaListener, wait_until};
 use unanimo_messages::Publisher as _;
 use unanimo_messages_kafka::{
     KafkaOptions, KafkaPublisher, KafkaSubscriber, SaslMechanism, Token, TokenProvider,
 };
 
-use crate::orders::until;
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{SERVER, create_topic, options_at, subscribe, until_outcome};
-use crate::support::message;
 
 /// The options of the broker's user, whose password is in a file with this name.
 fn login(listener: KafkaListener, file: &str, password: &str) -> KafkaOptions {
@@ -101,7 +100,10 @@ async fn a_provider_renews_tokens_that_expire() {
     until_outcome(&publisher, &sent, None).await;
     // By then the token of the first login has expired.
     let first = calls.load(Ordering::Relaxed);
-    until(async || calls.load(Ordering::Relaxed) >= first + 3).await;
+    wait_until("three more calls of the provider", async || {
+        calls.load(Ordering::Relaxed) >= first + 3
+    })
+    .await;
     until_outcome(&publisher, &sent, None).await;
     wait_for_delivery(&mut subscribe(options, "renewed")).await;
 }
@@ -176,7 +178,10 @@ async fn a_missing_permission_is_reported_with_its_remedy() {
     let options = login(KafkaListener::SaslPlaintext, name, KafkaBroker::PASSWORD);
     let (publisher, sent) = (KafkaPublisher::new(options.clone()), message(name, "a", 1));
     // A new publisher each time, because the first check may precede the ACL.
-    until(async || KafkaPublisher::new(options.clone()).publish(&sent).await.is_err()).await;
+    wait_until("a failed publish", async || {
+        KafkaPublisher::new(options.clone()).publish(&sent).await.is_err()
+    })
+    .await;
     until_outcome(
         &publisher,
         &sent,

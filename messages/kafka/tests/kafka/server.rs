@@ -9,14 +9,13 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::time::{Instant, sleep, timeout};
-use unanimo_harness::{KafkaBroker, KafkaListener};
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message};
+use unanimo_harness::{KafkaBroker, KafkaListener, fresh_folder, wait_until};
 use unanimo_messages::{Message, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber, Start};
 
 use crate::admin::{self, admin, config};
-use crate::orders::until;
-use crate::outcomes::publish;
-use crate::support::{TIMEOUT, fresh_folder, message};
 
 /// Settings with which a group forms, and a killed broker returns, sooner than by default.
 pub(crate) const QUICK: [(&str, &str); 5] = [
@@ -158,7 +157,7 @@ pub(crate) async fn send_event(producer: &FutureProducer, topic: &str, key: &[u8
 /// Waits until the group of [`subscribe`] has this offset for the first partition.
 pub(crate) async fn until_committed_at(address: &str, topic: &str, offset: i64) {
     let consumer: BaseConsumer = config(address).set("group.id", topic).create().unwrap();
-    until(async || {
+    wait_until("the committed offset", async || {
         let mut list = TopicPartitionList::new();
         list.add_partition(topic, 0);
         let committed = consumer.committed_offsets(list, Duration::from_secs(1));
@@ -237,7 +236,7 @@ pub(crate) async fn next_number(subscriber: &mut KafkaSubscriber) -> usize {
     let waiting = async {
         loop {
             match subscriber.receive().await {
-                Ok(delivery) => return crate::support::number(&delivery),
+                Ok(delivery) => return unanimo_broker_suite::support::number(&delivery),
                 Err(error) => println!("{error}"),
             }
         }

@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use tokio::time::timeout;
-use unanimo_harness::PostgresServer;
+use unanimo_broker_suite::support::{TIMEOUT, next_delivery, number, receive};
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_messages::{
     Connection as _, Database as _, Delivery, Inbox, PostgresConnector, Subscriber as _,
     create_consumer_tables,
@@ -16,7 +17,6 @@ use unanimo_messages_kafka::{KafkaOptions, KafkaReceipt, KafkaSubscriber};
 use crate::server::{
     SERVER, create_filled_topic, delete_records, next_number, options, until_committed, until_stopped,
 };
-use crate::support::{TIMEOUT, fresh_folder, next_delivery, number, receive};
 
 static POSTGRES: LazyLock<PostgresServer> =
     LazyLock::new(|| PostgresServer::start(&fresh_folder(), &[]).unwrap());

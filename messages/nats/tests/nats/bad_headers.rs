@@ -4,12 +4,12 @@ use async_nats::jetstream::stream::Config;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, number};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::outcomes::publish;
 use crate::server::{SERVER, create_stream, receive_after_failures, redelivering};
-use crate::support::{TIMEOUT, message, number};
 
 /// Stores a message whose header has a space in its name, which the client refuses to send.
 async fn publish_bad_header(topic: &str) {

@@ -4,13 +4,14 @@ use std::fmt::Debug;
 
 use async_nats::HeaderMap;
 use async_nats::jetstream::stream::Config;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_broker_suite::support::TIMEOUT;
+use unanimo_harness::{NatsServer, fresh_folder};
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
 use crate::server::{SERVER, connect, create_stream, options, redelivering};
-use crate::suite::{Broker, suite};
-use crate::support::{TIMEOUT, fresh_folder};
 
 suite!(Nats);
 

@@ -6,15 +6,14 @@ use async_nats::HeaderMap;
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::stream::Config;
 use tokio::time::sleep;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, receive};
+use unanimo_broker_suite::{guarantees, standby};
+use unanimo_harness::{NatsServer, fresh_folder, wait_until};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::orders::until;
-use crate::outcomes::{assert_failure, publish, subscription_refusal};
 use crate::server::{SERVER, connect, create_stream, options, receive_after_failures, redelivering};
-use crate::support::{TIMEOUT, fresh_folder, message, receive};
-use crate::{guarantees, standby};
 
 #[tokio::test]
 async fn a_message_is_stored_once_with_the_headers_of_the_binding() {
@@ -140,7 +139,7 @@ async fn topics_of_one_stream_share_a_name() {
     ];
     for (topic, name) in consumers {
         let mut subscriber = NatsSubscriber::new(without_start.clone(), topic, "billing");
-        until(async || stream.consumer_info(name).await.is_ok()).await;
+        wait_until("the consumer", async || stream.consumer_info(name).await.is_ok()).await;
         let sent = message(topic, "a", 1);
         publish(&publisher, &sent).await;
         assert_eq!(receive(&mut subscriber).await.message.unwrap(), sent);

@@ -5,13 +5,13 @@ use async_nats::jetstream::consumer::{AckPolicy, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use futures::StreamExt as _;
 use tokio::time::timeout;
-use unanimo_harness::{NatsServer, PortBlock};
+use unanimo_broker_suite::outcomes::{assert_failure, publish, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
+use unanimo_harness::{NatsServer, PortBlock, fresh_folder};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
 
-use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
 use crate::server::{SERVER, connect, create_stream, create_stream_as, options, receive_after_failures};
-use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: NatsOptions, topic: &str, name: &str) -> (bool, String) {
     subscription_refusal(NatsSubscriber::new(options, topic, name)).await

@@ -8,30 +8,29 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use unanimo_broker_suite::guarantees;
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, receive};
+use unanimo_harness::{Log, Proxy};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::guarantees;
-use crate::log;
-use crate::network::TcpProxy;
-use crate::outcomes::publish;
 use crate::server::{SERVER, connect, create_stream, options, redelivering};
-use crate::support::{TIMEOUT, message, receive};
 
 #[tokio::test]
 async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
     let (url, topic) = (SERVER.url(), "handover");
     let stream = create_stream(&url, topic, Config::default()).await;
-    let network = TcpProxy::start(SERVER.address()).await;
+    let network = Proxy::start(&SERVER.address()).await;
     let publisher = NatsPublisher::new(redelivering(&url));
-    let proxied = redelivering(&format!("nats://{}", network.address));
+    let proxied = redelivering(&format!("nats://{}", network.address()));
     let (mut former, mut receipts) = (NatsSubscriber::new(proxied, topic, "billing"), Vec::new());
     for n in 0..2 {
         publish(&publisher, &message(topic, "a", n)).await;
         receipts.push(receive(&mut former).await.receipt);
     }
 
-    network.switch(false);
+    network.set_up(false);
     let info = async || stream.consumer_info("billing").await.unwrap();
     // The server delivers to the former reader until it detects the lost connection.
     while info().await.num_waiting > 0 {
@@ -50,7 +49,7 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
 
     // If the server accepted this late acknowledgement of message 0, messages 1 and 2 would be pending. The
     // next reader has received messages 0 and 2, so the counts would match although message 1 is missing.
-    network.switch(true);
+    network.set_up(true);
     let _ = former.acknowledge(vec![receipts.remove(0)]).await;
     guarantees::settle_in_order(0..3, &mut next).await;
 }
@@ -59,8 +58,8 @@ async fn a_late_acknowledgement_of_the_former_reader_does_not_reorder() {
 async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
     let topic = "cut";
     create_stream(&SERVER.url(), topic, Config::default()).await;
-    let network = TcpProxy::start(SERVER.address()).await;
-    let options = redelivering(&format!("nats://{}", network.address));
+    let network = Proxy::start(&SERVER.address()).await;
+    let options = redelivering(&format!("nats://{}", network.address()));
     let publisher = NatsPublisher::new(options.clone());
     let subscriber = NatsSubscriber::new(options, topic, "billing");
     let (messages_per_key, cuts, cut) = (100, 3, move || network.cut());
@@ -79,7 +78,7 @@ async fn nothing_confirmed_is_lost_or_out_of_order_when_connections_are_cut() {
 /// it is the active reader.
 #[tokio::test]
 async fn a_second_process_stands_by_without_a_pull_request() {
-    log::start();
+    Log::of_process();
     let (url, topic) = (SERVER.url(), "standby");
     let stream = create_stream(&url, topic, Config::default()).await;
     let mut first = NatsSubscriber::new(options(&url), topic, "billing");
@@ -114,7 +113,7 @@ async fn a_second_process_stands_by_without_a_pull_request() {
     while !round_trip().await {}
     let _second = NatsSubscriber::new(options(&url), topic, "billing");
     let standing_by = async {
-        while log::lines(&["standing by", topic]) == 0 {
+        while Log::of_process().count(&["standing by", topic]) == 0 {
             sleep(Duration::from_millis(20)).await;
         }
     };

@@ -6,16 +6,16 @@ use async_nats::ConnectOptions;
 use async_nats::jetstream::consumer::{Config as ConsumerConfig, pull};
 use async_nats::jetstream::stream::{Config, DiscardPolicy, RetentionPolicy, StorageType, Stream};
 use tokio::time::timeout;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::orders::Orders;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
+use unanimo_harness::{NatsServer, fresh_folder, wait_until};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::orders::{Orders, until};
-use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
 use crate::server::{
     SERVER, connect, create_stream, create_stream_as, options, receive_after_failures, redelivering,
 };
-use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_with_its_defaults_is_killed_and_loses_nothing() {
@@ -126,7 +126,10 @@ async fn interest_retention_needs_a_consumer_of_the_topic() {
         (false, "Start the subscribers of interest.orders"),
     );
     let mut subscriber = NatsSubscriber::new(options(&url), &sent.topic, "billing");
-    until(async || stream.consumer_info("billing~interest~orders").await.is_ok()).await;
+    wait_until("the consumer", async || {
+        stream.consumer_info("billing~interest~orders").await.is_ok()
+    })
+    .await;
     publish(&publisher, &sent).await;
     assert_eq!(number(&receive(&mut subscriber).await), 1);
 }
@@ -181,14 +184,17 @@ async fn expired_messages_stop_the_subscriber_until_the_command() {
             .is_ok_and(|info| info.num_waiting == count)
     };
     let first = subscribe();
-    until(async || has_requests(1).await).await;
+    wait_until("a pull request", async || has_requests(1).await).await;
     drop(first);
-    until(async || has_requests(0).await).await;
+    wait_until("the end of the pull request", async || has_requests(0).await).await;
     let publisher = NatsPublisher::new(options(&url));
     for n in 0..3 {
         publish(&publisher, &message(topic, "a", n)).await;
     }
-    until(async || stream.get_info().await.unwrap().state.messages == 0).await;
+    wait_until("an empty stream", async || {
+        stream.get_info().await.unwrap().state.messages == 0
+    })
+    .await;
     let mut jetstream = async_nats::jetstream::new(connect(&url).await);
     jetstream.set_timeout(TIMEOUT);
     let config = Config {
@@ -318,7 +324,7 @@ async fn the_removal_of_consumed_messages_stops_nothing() {
     for n in 1..4 {
         publish(&publisher, &message(topic, "a", n)).await;
         let mut subscriber = NatsSubscriber::new(redelivering(&url), topic, "billing");
-        crate::guarantees::settle_in_order(n..n + 1, &mut subscriber).await;
+        unanimo_broker_suite::guarantees::settle_in_order(n..n + 1, &mut subscriber).await;
         stream.delete_message(n as u64 + 1).await.unwrap();
     }
 }

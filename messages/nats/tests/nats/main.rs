@@ -6,26 +6,8 @@ mod bad_headers;
 mod contract;
 mod delivery;
 mod failures;
-#[path = "../../../tests/brokers/guarantees.rs"]
-mod guarantees;
 mod handover;
-#[path = "../../../tests/brokers/log.rs"]
-mod log;
 mod losses;
-#[path = "../../../tests/brokers/network.rs"]
-mod network;
-#[path = "../../../tests/brokers/orders.rs"]
-mod orders;
-#[path = "../../../tests/brokers/outcomes.rs"]
-mod outcomes;
-#[path = "../../../tests/brokers/passwords.rs"]
-mod passwords;
 mod restarts;
 mod secrets;
 mod server;
-#[path = "../../../tests/brokers/standby.rs"]
-mod standby;
-#[path = "../../../tests/brokers/suite.rs"]
-mod suite;
-#[path = "../../../tests/brokers/support.rs"]
-mod support;

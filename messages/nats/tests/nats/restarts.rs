@@ -1,13 +1,13 @@
 //! A server that loses its store.
 
 use async_nats::jetstream::stream::Config;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{message, number, receive};
+use unanimo_harness::{NatsServer, fresh_folder};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_nats::{NatsPublisher, NatsSubscriber};
 
-use crate::outcomes::publish;
 use crate::server::{create_stream, options, receive_after_failures};
-use crate::support::{fresh_folder, message, number, receive};
 
 #[tokio::test]
 async fn a_new_message_with_the_sequence_number_of_a_held_one_is_delivered() {

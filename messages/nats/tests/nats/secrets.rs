@@ -8,14 +8,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use serde_json::{Value, json};
-use unanimo_harness::{NatsServer, make_certificates};
+use unanimo_broker_suite::outcomes::{
+    assert_failure, outcome, publish, publish_until, refusal, wait_for_delivery, wait_for_error,
+};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{NatsServer, fresh_folder, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber};
 
-use crate::outcomes::{assert_failure, outcome, publish, publish_until, refusal};
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{create_stream, create_stream_as, options};
-use crate::support::{fresh_folder, message};
 
 #[tokio::test]
 async fn a_changed_password_needs_no_restart() {

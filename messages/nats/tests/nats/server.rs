@@ -6,11 +6,10 @@ use std::time::Duration;
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, Stream};
 use tokio::time::timeout;
-use unanimo_harness::NatsServer;
+use unanimo_broker_suite::support::TIMEOUT;
+use unanimo_harness::{NatsServer, fresh_folder};
 use unanimo_messages::{Delivery, Subscriber as _};
 use unanimo_messages_nats::{NatsOptions, NatsReceipt, NatsSubscriber, Start};
-
-use crate::support::{TIMEOUT, fresh_folder};
 
 /// The server of most tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<NatsServer> =

@@ -1,20 +1,14 @@
 //! TLS, for both of the protocols that Google's clients speak. The test server lacks TLS, so a proxy adds it.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use rustls::ServerConfig;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::TlsAcceptor;
-use unanimo_harness::{make_certificates, rerun_test};
+use unanimo_broker_suite::guarantees::settle_in_order;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, refusal};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{Proxy, ProxyOptions, make_certificates, rerun_test, tls_acceptor};
 use unanimo_messages_pubsub::{PubSubPublisher, PubSubSubscriber};
 
-use crate::guarantees::settle_in_order;
-use crate::outcomes::{assert_failure, publish, refusal};
 use crate::server::{SERVER, create, options_at};
-use crate::support::message;
-use crate::tls::acceptor;
 
 /// Tells the child process where the certificates are.
 const FOLDER: &str = "UNANIMO_TEST_CERTIFICATES";
@@ -53,20 +47,9 @@ async fn the_server_certificate_is_verified() {
 
 /// Returns the proxy's port.
 async fn start_proxy(folder: &Path) -> u16 {
-    let mut config = ServerConfig::clone(acceptor(folder, false).config());
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    let tls = TlsAcceptor::from(Arc::new(config));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        loop {
-            let accepting = tls.accept(listener.accept().await.unwrap().0);
-            tokio::spawn(async move {
-                let mut client = accepting.await?;
-                let mut server = TcpStream::connect(SERVER.address()).await?;
-                copy_bidirectional(&mut client, &mut server).await
-            });
-        }
-    });
-    port
+    let options = ProxyOptions {
+        tls: Some(tls_acceptor(folder, false, &["h2", "http/1.1"])),
+        ..ProxyOptions::default()
+    };
+    Proxy::start_with(&SERVER.address(), options).await.port()
 }

@@ -3,12 +3,13 @@
 use std::fmt::Debug;
 
 use google_cloud_pubsub::model::Message;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_harness::Proxy;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 
-use crate::network::TcpProxy;
 use crate::server::{SERVER, create, options, options_at, send_foreign};
-use crate::suite::{Broker, suite};
 
 suite!(PubSub);
 
@@ -43,8 +44,8 @@ impl Broker for PubSub {
 
     async fn create_failing(topic: &'static str) -> (Self, impl FnMut() + Send + 'static) {
         create(topic).await;
-        let network = TcpProxy::start(SERVER.address()).await;
-        let options = options_at(&format!("http://{}", network.address));
+        let network = Proxy::start(&SERVER.address()).await;
+        let options = options_at(&format!("http://{}", network.address()));
         (Self { options, topic }, move || network.cut())
     }
 

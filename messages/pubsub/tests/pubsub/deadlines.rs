@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use tokio::time::{advance, pause, resume, timeout};
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, receive};
+use unanimo_harness::wait_until;
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
 
-use crate::orders::until;
-use crate::outcomes::publish;
 use crate::server::{SERVER, create, options, publisher, subscriber};
-use crate::support::{TIMEOUT, message, receive};
 
 /// How often the deadlines of this subscription were set to so many seconds.
 fn changes(subscription: &str, seconds: u32) -> usize {
@@ -30,14 +30,14 @@ async fn a_deadline_is_extended_for_longer_than_the_hour_of_googles_client() {
     };
     let mut subscriber = PubSubSubscriber::new(options, "slow", "slow");
     let _delivery = receive(&mut subscriber).await;
-    until(async || changes("slow", 11) > 0).await;
+    wait_until("an extension of the deadline", async || changes("slow", 11) > 0).await;
 
     pause();
     advance(Duration::from_secs(61 * 60)).await;
     resume();
     // One earlier request may still be on its way.
     let before = changes("slow", 11);
-    until(async || changes("slow", 11) > before + 1).await;
+    wait_until("further extensions", async || changes("slow", 11) > before + 1).await;
 }
 
 #[tokio::test]

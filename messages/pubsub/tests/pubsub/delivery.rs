@@ -6,18 +6,17 @@ use google_cloud_pubsub::client::Subscriber as GoogleSubscriber;
 use google_cloud_pubsub::model::Message as PubSubMessage;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
+use unanimo_broker_suite::guarantees::settle_in_order;
+use unanimo_broker_suite::outcomes::{
+    assert_failure, publish, refusal, subscription_refusal, wait_for_delivery, wait_for_error,
+};
+use unanimo_broker_suite::support::{TIMEOUT, message, receive};
+use unanimo_harness::{Proxy, wait_until};
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 
-use crate::guarantees::settle_in_order;
-use crate::network::TcpProxy;
-use crate::orders::until;
-use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::passwords::{wait_for_delivery, wait_for_error};
-use crate::server::{
-    SERVER, create, endpoint, nobody, options, options_at, publisher, send_foreign, subscriber,
-};
-use crate::support::{TIMEOUT, message, receive};
+use crate::admin::nobody;
+use crate::server::{SERVER, create, endpoint, options, options_at, publisher, send_foreign, subscriber};
 
 #[tokio::test]
 async fn other_clients_read_a_cloud_event_with_an_ordering_key() {
@@ -94,25 +93,28 @@ async fn keys_leave_no_tasks_behind() {
     for key in 0..100 {
         publish(&publisher, &message("many-keys", &key.to_string(), 0)).await;
     }
-    until(async || Handle::current().metrics().num_alive_tasks() < 50).await;
+    wait_until("the end of the client's tasks", async || {
+        Handle::current().metrics().num_alive_tasks() < 50
+    })
+    .await;
 }
 
 /// Google's subscriber retries an outage without reporting it.
 #[tokio::test]
 async fn an_outage_is_reported_and_both_sides_resume() {
     create("outage").await;
-    let network = TcpProxy::start(SERVER.address()).await;
-    let options = options_at(&format!("http://{}", network.address));
+    let network = Proxy::start(&SERVER.address()).await;
+    let options = options_at(&format!("http://{}", network.address()));
     let publisher = PubSubPublisher::new(options.clone());
     let mut subscriber = PubSubSubscriber::new(options, "outage", "outage");
     publish(&publisher, &message("outage", "a", 0)).await;
     settle_in_order(0..1, &mut subscriber).await;
 
-    network.switch(false);
+    network.set_up(false);
     let later = message("outage", "b", 1);
     assert_failure(refusal(&publisher, &later).await, (false, "Check the network"));
     wait_for_error(&mut subscriber, "Check the network").await;
-    network.switch(true);
+    network.set_up(true);
     publish(&publisher, &later).await;
     wait_for_delivery(&mut subscriber).await;
 }

@@ -1,19 +1,20 @@
 //! Topics and subscriptions that lose or reorder messages, and the permissions to see that.
 
 use google_cloud_pubsub::model::{DeadLetterPolicy, ExpirationPolicy};
-use unanimo_harness::rerun_test;
+use unanimo_broker_suite::guarantees::settle_in_order;
+use unanimo_broker_suite::orders::Orders;
+use unanimo_broker_suite::outcomes::{
+    assert_failure, outcome, publish, refusal, subscription_refusal, wait_for_delivery, wait_for_error,
+};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{rerun_test, wait_until};
 use unanimo_messages::Publisher as _;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
 
-use crate::guarantees::settle_in_order;
-use crate::orders::{Orders, until};
-use crate::outcomes::{assert_failure, outcome, publish, refusal, subscription_refusal};
-use crate::passwords::{wait_for_delivery, wait_for_error};
+use crate::admin::{default_subscription, safe_subscription};
 use crate::server::{
-    create, create_subscription, create_topic, default_subscription, delete_subscription, options, publisher,
-    safe_subscription, subscriber,
+    create, create_subscription, create_topic, delete_subscription, options, publisher, subscriber,
 };
-use crate::support::message;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_googles_quick_start_messages_wait_until_the_subscription_is_replaced() {
@@ -111,7 +112,7 @@ async fn a_deleted_subscription_stops_both_sides_until_an_operator_creates_it() 
     delete_subscription(topic).await;
     wait_for_error(&mut subscriber, "then run: gcloud pubsub subscriptions create").await;
     let later = message(topic, "b", 1);
-    until(async || {
+    wait_until("the refusal", async || {
         publisher
             .publish(&later)
             .await
@@ -138,7 +139,10 @@ async fn a_late_subscription_is_created_only_on_request() {
     };
     let mut subscriber = PubSubSubscriber::new(options, topic, topic);
     let publisher = publisher();
-    until(async || publisher.publish(&message(topic, "a", 0)).await.is_ok()).await;
+    wait_until("a confirmed publish", async || {
+        publisher.publish(&message(topic, "a", 0)).await.is_ok()
+    })
+    .await;
     settle_in_order(0..1, &mut subscriber).await;
 }
 

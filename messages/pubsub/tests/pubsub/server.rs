@@ -4,25 +4,20 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use google_cloud_auth::credentials::{Credentials, anonymous};
-use google_cloud_pubsub::client::{Publisher, SubscriptionAdmin, TopicAdmin};
-use google_cloud_pubsub::model::{ExpirationPolicy, Message, Subscription};
-use unanimo_harness::PubSubServer;
+use google_cloud_pubsub::client::Publisher;
+use google_cloud_pubsub::model::{Message, Subscription};
+use unanimo_broker_suite::outcomes::{assert_failure, refusal};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{PubSubServer, fresh_folder};
 use unanimo_messages_pubsub::{PubSubOptions, PubSubPublisher, PubSubSubscriber};
 
-use crate::outcomes::{assert_failure, refusal};
-use crate::support::{fresh_folder, message};
+use crate::admin::{self, nobody, safe_subscription};
 
 /// The server of all tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<PubSubServer> = LazyLock::new(|| {
     let programs = Path::new(env!("CARGO_TARGET_TMPDIR"));
     PubSubServer::start(&fresh_folder(), programs).unwrap()
 });
-
-/// Every client gets these credentials, so that none looks for others.
-pub(crate) fn nobody() -> Credentials {
-    anonymous::Builder::new().build()
-}
 
 pub(crate) fn endpoint() -> String {
     format!("http://{}", SERVER.address())
@@ -59,45 +54,15 @@ pub(crate) async fn create_topic(topic: &str) {
         missing,
         (false, "gcloud pubsub topics create projects/shop/topics/missing"),
     );
-    let topics = TopicAdmin::builder()
-        .with_endpoint(endpoint())
-        .with_credentials(nobody())
-        .build()
-        .await
-        .unwrap();
-    topics
-        .create_topic()
-        .set_name(format!("projects/shop/topics/{topic}"))
-        .send()
-        .await
-        .unwrap();
-}
-
-/// A subscription as `gcloud pubsub subscriptions create` makes it without further options.
-pub(crate) fn default_subscription(name: &str, topic: &str) -> Subscription {
-    Subscription::new()
-        .set_name(format!("projects/shop/subscriptions/{name}"))
-        .set_topic(format!("projects/shop/topics/{topic}"))
-}
-
-pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
-    default_subscription(name, topic)
-        .set_enable_message_ordering(true)
-        .set_expiration_policy(ExpirationPolicy::new())
+    admin::create_topic(&endpoint(), topic).await;
 }
 
 pub(crate) async fn create_subscription(subscription: Subscription) {
-    subscriptions()
-        .await
-        .create_subscription()
-        .with_request(subscription)
-        .send()
-        .await
-        .unwrap();
+    admin::create_subscription(&endpoint(), subscription).await;
 }
 
 pub(crate) async fn delete_subscription(name: &str) {
-    let delete = subscriptions().await.delete_subscription();
+    let delete = admin::subscriptions(&endpoint()).await.delete_subscription();
     delete
         .set_subscription(format!("projects/shop/subscriptions/{name}"))
         .send()
@@ -121,13 +86,4 @@ pub(crate) async fn send_foreign(topic: &str, message: Message) -> String {
         .await
         .unwrap();
     publisher.publish(message).await.unwrap()
-}
-
-async fn subscriptions() -> SubscriptionAdmin {
-    SubscriptionAdmin::builder()
-        .with_endpoint(endpoint())
-        .with_credentials(nobody())
-        .build()
-        .await
-        .unwrap()
 }

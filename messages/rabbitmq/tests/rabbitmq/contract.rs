@@ -6,14 +6,15 @@ use lapin::BasicProperties;
 use lapin::options::{BasicPublishOptions, ConfirmSelectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use tokio::sync::RwLockReadGuard;
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_broker_suite::support::message;
 use unanimo_harness::RabbitMqServer;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
-use crate::outcomes::publish;
 use crate::server::{Admin, MAX_MESSAGE, SERVER, options, publisher};
-use crate::suite::{Broker, suite};
-use crate::support::message;
 
 suite!(RabbitMq);
 

@@ -3,12 +3,11 @@
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use unanimo_broker_suite::support::{TIMEOUT, message, number, receive};
 use unanimo_messages::{Publisher as _, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqPublisher, RabbitMqSubscriber};
 
-use crate::proxy::{Proxy, find};
-use crate::server::{Admin, SERVER, options, publisher};
-use crate::support::{TIMEOUT, message, number, receive};
+use crate::server::{Admin, SERVER, find, options, publisher, tap};
 
 /// The class and method ids of `basic.consume` and of its reply.
 const BASIC_CONSUME: [u8; 4] = [0, 60, 0, 20];
@@ -35,14 +34,14 @@ async fn the_next_active_consumer_begins_with_the_unacknowledged_messages() {
         for _ in 0..3 {
             receive(&mut first).await;
         }
-        let (proxy, is_subscribed) = (Proxy::bind(&server).await, Notify::new());
+        let ((proxy, proxied), is_subscribed) = (tap(&server).await, Notify::new());
         let forwarding = proxy.forward(async |chunk| {
             if find(chunk, &BASIC_CONSUME_OK).is_some() {
                 is_subscribed.notify_one();
             }
         });
         let handover = async {
-            let mut second = RabbitMqSubscriber::new(proxy.options.clone(), queue).unwrap();
+            let mut second = RabbitMqSubscriber::new(proxied, queue).unwrap();
             tokio::select! {
                 early = receive(&mut second) => panic!("the standby received message {}", number(&early)),
                 () = is_subscribed.notified() => {}
@@ -66,7 +65,7 @@ async fn the_next_active_consumer_begins_with_the_unacknowledged_messages() {
 async fn a_subscriber_that_is_dropped_while_it_subscribes_leaves_no_consumer() {
     let server = SERVER.read().await;
     Admin::connect(&server).await.declare("abandoned", &[]).await;
-    let (proxy, is_subscribing, is_dropped) = (Proxy::bind(&server).await, Notify::new(), Notify::new());
+    let ((proxy, proxied), is_subscribing, is_dropped) = (tap(&server).await, Notify::new(), Notify::new());
     // Delays only the request. A rejection repeats its ids.
     let mut is_first = true;
     let forwarding = proxy.forward(async |chunk| {
@@ -76,7 +75,7 @@ async fn a_subscriber_that_is_dropped_while_it_subscribes_leaves_no_consumer() {
         }
     });
     let subscribing = async {
-        let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "abandoned").unwrap();
+        let mut subscriber = RabbitMqSubscriber::new(proxied, "abandoned").unwrap();
         tokio::select! {
             _ = receive(&mut subscriber) => panic!("received a message from an empty queue"),
             () = is_subscribing.notified() => drop(subscriber),
@@ -95,7 +94,7 @@ async fn closing_does_not_wait_forever_for_a_frozen_server() {
         .publish(&message("unanswered", "a", 0))
         .await
         .unwrap();
-    let (proxy, is_closed) = (Proxy::bind(&server).await, Notify::new());
+    let ((proxy, proxied), is_closed) = (tap(&server).await, Notify::new());
     let freezing = async {
         let mut client = proxy.accept().await;
         let forwarding = proxy.forward_from(&mut client, async |chunk| {
@@ -110,7 +109,7 @@ async fn closing_does_not_wait_forever_for_a_frozen_server() {
         client
     };
     let closing = async {
-        let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "unanswered").unwrap();
+        let mut subscriber = RabbitMqSubscriber::new(proxied, "unanswered").unwrap();
         let _delivery = receive(&mut subscriber).await;
         timeout(TIMEOUT, subscriber.close()).await.unwrap();
         is_closed.notify_one();
@@ -129,12 +128,12 @@ async fn a_subscription_overrides_the_timeout_of_its_deliveries() {
         .publish(&message("patient", "a", 0))
         .await
         .unwrap();
-    let (proxy, mut is_overridden) = (Proxy::bind(&server).await, false);
+    let ((proxy, proxied), mut is_overridden) = (tap(&server).await, false);
     let argument = [&b"x-consumer-timeoutl"[..], &i64::from(u32::MAX).to_be_bytes()].concat();
     let forwarding = proxy.forward(async |chunk| {
         is_overridden |= find(chunk, &BASIC_CONSUME).is_some() && find(chunk, &argument).is_some();
     });
-    let mut subscriber = RabbitMqSubscriber::new(proxy.options.clone(), "patient").unwrap();
+    let mut subscriber = RabbitMqSubscriber::new(proxied, "patient").unwrap();
     tokio::select! {
         () = forwarding => panic!("the connection was closed"),
         _ = receive(&mut subscriber) => {}
@@ -158,7 +157,7 @@ async fn subscribers_take_turns_at_a_queue_without_a_single_active_consumer() {
     let mut first = RabbitMqSubscriber::new(options, "turns").unwrap();
     receive(&mut first).await;
     // A standby asks repeatedly on one channel whether the queue has a consumer.
-    let (proxy, is_waiting, mut answers) = (Proxy::bind(&server).await, Notify::new(), 0);
+    let ((proxy, proxied), is_waiting, mut answers) = (tap(&server).await, Notify::new(), 0);
     let forwarding = proxy.forward(async |chunk| {
         if find(chunk, &CHANNEL_OPEN).is_some() {
             answers = 0;
@@ -169,7 +168,7 @@ async fn subscribers_take_turns_at_a_queue_without_a_single_active_consumer() {
         }
     });
     let handover = async {
-        let mut second = RabbitMqSubscriber::new(proxy.options.clone(), "turns").unwrap();
+        let mut second = RabbitMqSubscriber::new(proxied, "turns").unwrap();
         tokio::select! {
             early = receive(&mut second) => panic!("the standby received message {}", number(&early)),
             () = is_waiting.notified() => first.close().await,

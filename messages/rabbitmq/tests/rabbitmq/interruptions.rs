@@ -4,12 +4,12 @@ use std::fs;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use unanimo_broker_suite::outcomes::{wait_for_delivery, wait_for_error};
+use unanimo_broker_suite::support::{message, receive};
 use unanimo_messages::{Message, PublishError, Publisher, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqPublisher, RabbitMqSubscriber};
 
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{Admin, SERVER, options, publisher};
-use crate::support::{message, receive};
 
 /// Longer than the slowest command of an administrator.
 const TIMEOUT: Duration = Duration::from_secs(900);

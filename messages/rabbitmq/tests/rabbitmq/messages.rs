@@ -7,11 +7,11 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use lapin::BasicProperties;
 use lapin::options::BasicPublishOptions;
 use lapin::types::{AMQPValue, FieldTable};
+use unanimo_broker_suite::support::{message, receive};
 use unanimo_messages::{Message, Publisher as _, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqPublisher, RabbitMqSubscriber};
 
 use crate::server::{Admin, SERVER, options, publisher, subscriber};
-use crate::support::{message, receive};
 
 #[tokio::test]
 async fn a_message_is_stored_with_the_headers_of_the_binding() {

@@ -2,11 +2,11 @@
 
 use lapin::options::QueueDeclareOptions;
 use lapin::types::AMQPValue;
+use unanimo_broker_suite::support::{message, number, receive};
 use unanimo_messages::{PublishError, Publisher as _, Subscriber as _};
 use unanimo_messages_rabbitmq::RabbitMqPublisher;
 
 use crate::server::{Admin, SERVER, options, publisher, subscriber};
-use crate::support::{message, number, receive};
 
 fn text(value: &str) -> AMQPValue {
     AMQPValue::LongString(value.into())

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
-use unanimo_harness::{PostgresServer, RabbitMqServer};
+use unanimo_harness::{PostgresServer, RabbitMqServer, fresh_folder};
 use unanimo_messages::{
     BoxError, Consumer, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector, PublishError,
     Publisher, Relay, RelayOptions, create_consumer_tables,
@@ -15,7 +15,6 @@ use unanimo_messages::{
 use unanimo_messages_rabbitmq::RabbitMqPublisher;
 
 use crate::server::{Admin, publisher, subscriber};
-use crate::support::fresh_folder;
 
 const QUEUE: &str = "hello";
 const MESSAGES: i64 = 100;

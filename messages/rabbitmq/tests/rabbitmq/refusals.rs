@@ -3,13 +3,12 @@
 use futures::{StreamExt as _, stream};
 use lapin::types::AMQPValue;
 use tokio::time::timeout;
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, receive};
 use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, PublishError, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
 
-use crate::proxy::{Proxy, find};
-use crate::server::{Admin, MAX_MESSAGE, SERVER, options, publisher, subscriber};
-use crate::support::{TIMEOUT, message, next_delivery, receive};
+use crate::server::{Admin, MAX_MESSAGE, SERVER, find, options, publisher, subscriber, tap};
 
 fn refused(result: Result<(), PublishError>) -> String {
     match result.unwrap_err() {
@@ -240,7 +239,7 @@ async fn errors_of_closed_channels_do_not_affect_later_messages() {
 async fn a_message_with_a_binary_property_is_reported() {
     let server = SERVER.read().await;
     Admin::connect(&server).await.declare("binary", &[]).await;
-    let proxy = Proxy::bind(&server).await;
+    let (proxy, proxied) = tap(&server).await;
     // The client cannot send such a property, so the proxy makes the message id invalid UTF-8.
     let forwarding = proxy.forward(async |chunk| {
         while let Some(at) = find(chunk, b"binary-a-1") {
@@ -248,7 +247,7 @@ async fn a_message_with_a_binary_property_is_reported() {
         }
     });
     let (publisher, sent) = (
-        RabbitMqPublisher::new(proxy.options.clone()).unwrap(),
+        RabbitMqPublisher::new(proxied).unwrap(),
         message("binary", "a", 1),
     );
     tokio::select! {

@@ -6,10 +6,8 @@ use lapin::options::{BasicAckOptions, BasicGetOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Channel, Connection, ConnectionProperties};
 use tokio::sync::RwLock;
-use unanimo_harness::{RabbitMqServer, make_certificates};
+use unanimo_harness::{RabbitMqServer, Tap, fresh_folder, make_certificates};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher, RabbitMqSubscriber};
-
-use crate::support::fresh_folder;
 
 /// The server of all tests. A test that stops or blocks the server takes the write lock.
 pub(crate) static SERVER: LazyLock<RwLock<RabbitMqServer>> = LazyLock::new(|| {
@@ -43,6 +41,20 @@ pub(crate) fn publisher(server: &RabbitMqServer) -> RabbitMqPublisher {
 
 pub(crate) fn subscriber(server: &RabbitMqServer, queue: &str) -> RabbitMqSubscriber {
     RabbitMqSubscriber::new(options(server), queue).unwrap()
+}
+
+/// A proxy in front of the server, with which a test watches, delays or changes the frames of one connection,
+/// and the options that connect through it.
+pub(crate) async fn tap(server: &RabbitMqServer) -> (Tap, RabbitMqOptions) {
+    let tap = Tap::bind(&server.address()).await;
+    let mut options = options(server);
+    options.url = options.url.replace(&server.address(), tap.address());
+    (tap, options)
+}
+
+/// The position of the first occurrence of `part`.
+pub(crate) fn find(chunk: &[u8], part: &[u8]) -> Option<usize> {
+    chunk.windows(part.len()).position(|window| window == part)
 }
 
 /// An administrator's connection.

@@ -1,10 +1,10 @@
 //! TLS: the client checks the server's certificate, and presents its own.
 
+use unanimo_broker_suite::support::message;
 use unanimo_messages::Publisher as _;
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
 
 use crate::server::{Admin, SERVER};
-use crate::support::message;
 
 #[tokio::test]
 async fn the_server_certificate_is_verified() {

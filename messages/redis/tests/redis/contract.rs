@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 use std::sync::LazyLock;
 
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
 use crate::server::{execute, options, redelivering};
-use crate::suite::{Broker, suite};
-use crate::support::fresh_folder;
 
 suite!(Redis);
 

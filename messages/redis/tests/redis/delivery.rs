@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use redis::{Value, from_redis_value};
 use tokio::time::{sleep, timeout};
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::outcomes::publish;
+use unanimo_broker_suite::support::{TIMEOUT, message, receive};
+use unanimo_broker_suite::{guarantees, standby};
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::{Message, Subscriber as _};
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
-use crate::outcomes::publish;
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
-use crate::support::{TIMEOUT, fresh_folder, message, receive};
-use crate::{guarantees, standby};
 
 #[tokio::test]
 async fn a_message_is_stored_with_the_fields_of_the_binding() {

@@ -8,13 +8,13 @@ use redis::from_redis_value;
 use tokio::io::{copy, copy_bidirectional};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
-use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
-use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 async fn refused_subscription(options: RedisOptions, topic: &str) -> (bool, String) {
     subscription_refusal(RedisSubscriber::new(options, topic, "billing")).await

@@ -2,14 +2,14 @@
 
 use redis::{Value, from_redis_value};
 use tokio::time::timeout;
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::orders::Orders;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
+use unanimo_harness::{RedisServer, fresh_folder, wait_until};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_redis::{RedisPublisher, RedisSubscriber};
 
-use crate::orders::{Orders, until};
-use crate::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, acknowledge, options, redelivering, run};
-use crate::support::{TIMEOUT, fresh_folder, message, next_delivery, number, receive};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_with_its_defaults_is_killed_and_loses_nothing() {
@@ -167,7 +167,10 @@ async fn trimming_consumed_messages_after_a_restart_stops_nothing() {
     let (url, topic) = (server.url(), "orders");
     let subscribe = || RedisSubscriber::new(options(&url), topic, "billing");
     let mut subscriber = subscribe();
-    until(async || run(&url, "XPENDING orders billing").await.is_ok()).await;
+    wait_until("the consumer group", async || {
+        run(&url, "XPENDING orders billing").await.is_ok()
+    })
+    .await;
     for n in 0..3 {
         publish(&RedisPublisher::new(options(&url)), &message(topic, "a", n)).await;
         let delivery = receive(&mut subscriber).await;

@@ -2,14 +2,15 @@
 
 use std::fs;
 
-use unanimo_harness::{RedisServer, make_certificates};
+use unanimo_broker_suite::outcomes::{
+    publish, publish_until, subscription_refusal, wait_for_delivery, wait_for_error,
+};
+use unanimo_broker_suite::support::message;
+use unanimo_harness::{RedisServer, fresh_folder, make_certificates};
 use unanimo_messages::{PublishError, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber};
 
-use crate::outcomes::{publish, publish_until, subscription_refusal};
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::options;
-use crate::support::{fresh_folder, message};
 
 #[tokio::test]
 async fn a_changed_password_needs_no_restart() {

@@ -4,11 +4,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use redis::{AsyncConnectionConfig, RedisError, Value};
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::support::{TIMEOUT, is_timeout};
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::Subscriber as _;
 use unanimo_messages_redis::{RedisOptions, RedisReceipt, RedisSubscriber, Start};
-
-use crate::support::{TIMEOUT, fresh_folder, is_timeout};
 
 /// The server of most tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<RedisServer> =

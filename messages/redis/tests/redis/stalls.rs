@@ -2,13 +2,12 @@
 
 use std::cell::Cell;
 
-use unanimo_harness::RedisServer;
+use unanimo_broker_suite::guarantees::unacknowledged_messages_are_redelivered_before_later_ones;
+use unanimo_harness::{RedisServer, fresh_folder};
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 use unanimo_messages_redis::{RedisPublisher, RedisReceipt, RedisSubscriber};
 
-use crate::guarantees::unacknowledged_messages_are_redelivered_before_later_ones;
 use crate::server::{redelivering, run};
-use crate::support::fresh_folder;
 
 struct StallingSubscriber {
     subscriber: RedisSubscriber,

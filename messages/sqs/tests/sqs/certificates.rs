@@ -6,15 +6,12 @@ use aws_sdk_sqs::Client;
 use aws_smithy_http_client::Builder;
 use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore};
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use unanimo_harness::make_certificates;
+use unanimo_broker_suite::outcomes::{assert_failure, publish, refusal};
+use unanimo_broker_suite::support::{message, receive};
+use unanimo_harness::{Proxy, ProxyOptions, make_certificates, tls_acceptor};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::outcomes::{assert_failure, publish, refusal};
 use crate::server::{SERVER, client, create_queue};
-use crate::support::{message, receive};
-use crate::tls::acceptor;
 
 #[tokio::test]
 async fn the_server_certificate_is_verified() {
@@ -52,18 +49,9 @@ fn options(host: &str, port: u16, issuer: &str) -> SqsOptions {
 /// Returns the proxy's port.
 async fn start_proxy() -> u16 {
     make_certificates(SERVER.folder()).unwrap();
-    let tls = acceptor(SERVER.folder(), false);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        loop {
-            let accepting = tls.accept(listener.accept().await.unwrap().0);
-            tokio::spawn(async move {
-                let mut client = accepting.await?;
-                let mut server = TcpStream::connect(SERVER.address()).await?;
-                copy_bidirectional(&mut client, &mut server).await
-            });
-        }
-    });
-    port
+    let options = ProxyOptions {
+        tls: Some(tls_acceptor(SERVER.folder(), false, &[])),
+        ..ProxyOptions::default()
+    };
+    Proxy::start_with(&SERVER.address(), options).await.port()
 }

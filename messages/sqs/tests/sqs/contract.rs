@@ -4,12 +4,13 @@ use std::fmt::Debug;
 
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::types::MessageAttributeValue;
+use unanimo_broker_suite::suite;
+use unanimo_broker_suite::suite::Broker;
+use unanimo_harness::Proxy;
 use unanimo_messages::{Publisher, Subscriber};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::network::TcpProxy;
 use crate::server::{SERVER, client, create_queue, redelivering_after};
-use crate::suite::{Broker, suite};
 
 suite!(Sqs);
 
@@ -39,8 +40,8 @@ impl Broker for Sqs {
     }
 
     async fn create_failing(topic: &'static str) -> (Self, impl FnMut() + Send + 'static) {
-        let network = TcpProxy::start(SERVER.address()).await;
-        let options = redelivering_after(&network.address, 1);
+        let network = Proxy::start(&SERVER.address()).await;
+        let options = redelivering_after(network.address(), 1);
         (
             Self {
                 options,

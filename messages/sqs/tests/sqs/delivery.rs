@@ -2,12 +2,12 @@
 
 use aws_sdk_sqs::types::QueueAttributeName;
 use tokio::time::sleep;
+use unanimo_broker_suite::guarantees;
+use unanimo_broker_suite::support::{message, number, receive};
 use unanimo_messages::{Publisher as _, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::guarantees;
 use crate::server::{SERVER, attribute, client, create_queue, options, redelivering_after};
-use crate::support::{message, number, receive};
 
 #[tokio::test]
 async fn a_message_is_stored_once_with_the_attributes_of_the_binding() {

@@ -11,13 +11,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::timeout;
+use unanimo_broker_suite::outcomes::{assert_failure, publish_until, refusal, subscription_refusal};
+use unanimo_broker_suite::support::{TIMEOUT, message, number};
 use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, Publisher as _, SubscribeError, Subscriber as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::outcomes::{assert_failure, publish_until, refusal, subscription_refusal};
 use crate::server::{SERVER, client, create_queue, options};
-use crate::support::{TIMEOUT, message, number};
 
 async fn refused_subscription(options: SqsOptions, topic: &str) -> (bool, String) {
     subscription_refusal(SqsSubscriber::new(options, topic)).await
@@ -217,5 +217,5 @@ async fn plain_text_beyond_loopback_has_to_be_allowed() {
         (false, expected),
     );
     remote.allow_plain_text = true;
-    crate::outcomes::publish(&SqsPublisher::new(remote), &sent).await;
+    unanimo_broker_suite::outcomes::publish(&SqsPublisher::new(remote), &sent).await;
 }

@@ -7,13 +7,12 @@ use std::sync::{Arc, Mutex};
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::interceptors::BeforeTransmitInterceptorContextRef;
 use aws_sdk_sqs::config::{ConfigBag, Intercept, RuntimeComponents};
+use unanimo_broker_suite::outcomes::{publish, wait_for_delivery, wait_for_error};
+use unanimo_broker_suite::support::message;
 use unanimo_messages::{BoxError, PublishError, Publisher as _};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher, SqsSubscriber};
 
-use crate::outcomes::publish;
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{SERVER, client, create_queue, options};
-use crate::support::message;
 
 /// The signature and the session token of the last request.
 #[derive(Clone, Debug, Default)]

@@ -4,13 +4,14 @@ use aws_sdk_sqs::types::QueueAttributeName::{
     self, ApproximateNumberOfMessages, FifoQueue, MessageRetentionPeriod, QueueArn, RedrivePolicy,
 };
 use tokio::net::TcpListener;
+use unanimo_broker_suite::outcomes::{
+    assert_failure, publish, refusal, subscription_refusal, wait_for_delivery, wait_for_error,
+};
+use unanimo_broker_suite::support::{message, number, receive};
 use unanimo_messages_sqs::{SqsPublisher, SqsSubscriber};
 
 use crate::failures::answer_calls;
-use crate::outcomes::{assert_failure, publish, refusal, subscription_refusal};
-use crate::passwords::{wait_for_delivery, wait_for_error};
 use crate::server::{SERVER, attribute, client, create_queue, options};
-use crate::support::{message, number, receive};
 
 async fn set(url: &str, name: QueueAttributeName, value: &str) {
     let set = client(&SERVER.address()).set_queue_attributes().queue_url(url);

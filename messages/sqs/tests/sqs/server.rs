@@ -5,11 +5,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use aws_sdk_sqs::types::QueueAttributeName;
-use unanimo_harness::SqsServer;
+use unanimo_harness::{SqsServer, fresh_folder};
 use unanimo_messages_sqs::SqsOptions;
 
 pub(crate) use crate::client::client;
-use crate::support::fresh_folder;
 
 /// The server of all tests. It ends with this process.
 pub(crate) static SERVER: LazyLock<SqsServer> = LazyLock::new(|| {

@@ -6,9 +6,8 @@ use std::mem::replace;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::Notify;
+use unanimo_harness::wait_until;
 use unanimo_messages::{Delivery, Message, PublishError, Publisher, SubscribeError, Subscriber, Unreadable};
-
-use super::world::wait_until;
 
 type MessageResult = Result<Message, Unreadable>;
 

@@ -3,9 +3,8 @@
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
 use unanimo_messages::{Connection as _, Dialect};
-
-use super::session::Session;
-use super::world::World;
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::World;
 
 /// `begin` must detect that replies lag after the cancelled statement, or it would mistake the rollback's
 /// reply for its own.
@@ -49,7 +48,7 @@ async fn dropping_a_connection_ends_a_query_that_blocks_after_its_first_rows() {
     world
         .run(&format!(
             "create table notes (seq int primary key) engine = InnoDB select seq from {}",
-            crate::servers::numbers(50)
+            unanimo_service_database::servers::numbers(50)
         ))
         .await;
     let mut holder = world.connect().await;

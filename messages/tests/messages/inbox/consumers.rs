@@ -9,16 +9,17 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Connection, Consumer, ConsumerOptions, Database, Delivery, Dialect, Inbox, Message, Row, Sql,
     SubscribeError, Subscriber, Value,
 };
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message, take_effect};
 use unanimo_sql::DatabasePool;
 
 use super::broker::{Broker, Subscription};
-use super::session::{Service, Session};
-use super::world::{World, message, take_effect, wait_until};
-use crate::servers::TIMEOUT;
 
 /// A database that often refuses connections.
 #[derive(Clone)]

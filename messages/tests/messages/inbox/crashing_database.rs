@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::sync::Notify;
 use unanimo_messages::{BoxError, Connection, Database, Dialect, Row, Sql, Value};
-
-use super::session::{Service, Session};
+use unanimo_service_database::session::{Service, Session};
 
 /// Clones belong to the same process.
 #[derive(Clone)]

@@ -8,17 +8,17 @@ use std::time::Duration;
 use tokio::sync::{Barrier, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use unanimo_harness::{Log, wait_until};
 use unanimo_messages::{
     BoxError, Bytes, Connection as _, Consumer, ConsumerOptions, Database as _, DeadLetter, DeadLetterError,
     DeadLetters, Dialect, Inbox, Message, Unreadable,
 };
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message, take_effect};
 
 use super::broker::Broker;
 use super::consumers::quick;
-use super::session::{Service, Session};
-use super::world::{World, message, take_effect, wait_until};
-use crate::log;
-use crate::servers::TIMEOUT;
 
 const ATTEMPTS: u32 = 4;
 
@@ -147,7 +147,7 @@ async fn a_message_that_fails_blocks_only_its_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_that_cannot_be_settled_is_logged() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "unsettled").await;
     world.expect_keys(0..1).await;
     let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
@@ -161,7 +161,7 @@ async fn a_retry_that_cannot_be_settled_is_logged() {
     is_repaired.store(true, Ordering::Relaxed);
     letters.retry(letter.number).await.unwrap();
     let line = ["cannot settle a dead letter", "letters stay"];
-    wait_until("the log line", async || log::lines(&line) == 1).await;
+    wait_until("the log line", async || Log::of_process().count(&line) == 1).await;
     assert_eq!(world.integers("select handled from effects").await, [1]);
     billing.stop().await;
 }
@@ -235,7 +235,7 @@ async fn a_mapping_reads_new_and_stored_unreadable_messages_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_discarded_message_has_no_effect_and_frees_its_key() {
-    log::start();
+    Log::of_process();
     for (world, logged) in World::both("discards").await.into_iter().zip(1..) {
         world.expect_keys(0..1).await;
         let (broker, is_repaired) = (Broker::default(), Arc::new(AtomicBool::new(false)));
@@ -262,7 +262,7 @@ async fn a_discarded_message_has_no_effect_and_frees_its_key() {
             "ce-id is missing",
             "`unanimo messages` shows it",
         ];
-        assert_eq!(log::lines(&line), logged);
+        assert_eq!(Log::of_process().count(&line), logged);
         letters.retry(unreadable.number).await.unwrap();
         let is_stopped = async || {
             letters

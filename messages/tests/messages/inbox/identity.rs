@@ -4,13 +4,14 @@ use std::future::pending;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
+use unanimo_harness::wait_until;
 use unanimo_messages::{BoxError, Connection as _, Consumer, DeadLetters, Inbox, Mark, Message};
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::{World, dated_message, message};
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::marks::deliver;
-use super::session::Session;
-use super::world::{World, dated_message, message, wait_until};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const RANDOM: &str = "3f0c2b1e-8d4a-4c6f-9b7e-5a1d2c3e4f50";

@@ -6,22 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::task::block_in_place;
-use unanimo_harness::{MariaDbServer, PostgresServer};
+use unanimo_harness::{Log, MariaDbServer, PostgresServer, wait_until};
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database, DeadLetters, Dialect, Event, Inbox,
     Message, MessageHandler, Outbox, Sql as _, create_consumer_tables,
 };
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::{quick, until_empty};
 use super::crashing_database::CrashingSession;
 use super::mistakes::{EFFECT, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 use super::sagas::{Order, Shop, wait_for};
-use super::session::{Service, Session};
-use super::world::{World, message, wait_until};
-use crate::log;
-use crate::servers::folder;
 
 /// Two attempts, and one connection for all borrowers.
 fn options() -> ConsumerOptions {
@@ -137,7 +136,7 @@ async fn a_consumer_handles_each_message_once_in_a_fresh_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_a_refused_row_reaches_neither_the_log_nor_a_dead_letter() {
-    log::start();
+    Log::of_process();
     for world in World::both("consumer_rows").await {
         world.run(&set_up(world.dialect, "consumer_rows")).await;
         for (id, (statement, name)) in (0..).zip(refused_rows(world.dialect)) {
@@ -151,7 +150,7 @@ async fn the_data_of_a_refused_row_reaches_neither_the_log_nor_a_dead_letter() {
             );
         }
     }
-    assert_eq!(log::lines(&[SECRET]), 0);
+    assert_eq!(Log::of_process().count(&[SECRET]), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -219,7 +218,7 @@ async fn a_transaction_that_sends_a_message_commits_synchronously() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_wait_until_the_server_is_safe() {
-    log::start();
+    Log::of_process();
     let postgres = block_in_place(|| PostgresServer::start(&folder("unsafe-postgres"), &[])).unwrap();
     let mariadb = block_in_place(|| MariaDbServer::start(&folder("unsafe-mariadb"), &[])).unwrap();
     let (postgres, mariadb) = (
@@ -267,7 +266,10 @@ async fn messages_wait_until_the_server_is_safe() {
             sql.execute(EFFECT, &[]).await.map(drop)
         };
         let mend = async {
-            wait_until(refusal, async || log::lines(&["messages wait", refusal]) > 0).await;
+            wait_until(refusal, async || {
+                Log::of_process().count(&["messages wait", refusal]) > 0
+            })
+            .await;
             assert_eq!(world.integers(MOVES).await, [before]);
             for statement in remedy {
                 world.run(statement).await;

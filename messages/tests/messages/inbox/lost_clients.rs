@@ -8,13 +8,13 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{BoxError, Connection as _, ConsumerOptions, Database as _, Dialect, Inbox};
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::session::Service;
+use unanimo_service_database::world::{World, message};
 
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::sagas::{Order, Shop, wait_for};
-use super::session::Service;
-use super::world::{World, message};
-use crate::servers::TIMEOUT;
 
 const IDLE_SECONDS: &str =
     "select setting::bigint / 1000 from pg_settings where name = 'idle_in_transaction_session_timeout'";

@@ -4,22 +4,21 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tokio::task::{JoinHandle, block_in_place};
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{Log, PostgresServer, wait_until};
 use unanimo_messages::saga::{Progress, Saga, Step};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, DeadLetters, Dialect, Inbox, Message,
     create_consumer_tables,
 };
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message, take_effect};
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::saga_states::send_message;
 use super::sagas::{Checkout, Order, Shop};
-use super::session::{Service, Session};
-use super::world::{World, message, take_effect, wait_until};
-use crate::log;
-use crate::servers::folder;
 
 const EFFECTS: &str = "select handled, disorder from effects";
 
@@ -33,7 +32,7 @@ fn start(name: &str, database: &Service, broker: &Broker) -> JoinHandle<()> {
 /// replayed them.
 async fn check_stop_and_replay(name: &str, world: &World, broker: &Broker, running: JoinHandle<()>) {
     broker.send([message(21, 0)]);
-    let reports = || log::lines(&[name, "messages wait", "has lost the effects"]);
+    let reports = || Log::of_process().count(&[name, "messages wait", "has lost the effects"]);
     wait_until("the stop", async || reports() > 0 || broker.len() == 0).await;
     assert_eq!(world.integers(EFFECTS).await, [0, 0]);
     running.abort();
@@ -64,7 +63,7 @@ async fn check_stop_and_replay(name: &str, world: &World, broker: &Broker, runni
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_stops_after_a_failover_that_has_lost_its_effects() {
-    log::start();
+    Log::of_process();
     let primary = block_in_place(|| PostgresServer::start(&folder("losing-primary"), &[])).unwrap();
     let old = World::at(primary.url("postgres"), Dialect::Postgres).await;
     create_consumer_tables(&mut old.connect().await).await.unwrap();
@@ -123,7 +122,7 @@ async fn restore(world: &World) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_stops_after_a_restore_into_its_running_server() {
-    log::start();
+    Log::of_process();
     for world in World::both("restored_inbox").await {
         let (name, broker) = (format!("restored-{:?}", world.dialect), Broker::default());
         world.expect_keys(0..1).await;

@@ -3,12 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use mysql_async::prelude::Queryable as _;
-use tokio::time::Instant;
+use unanimo_harness::retry_until_ok;
 use unanimo_messages::{Connection as _, Dialect, Inbox, Message, Sql as _};
-
-use super::session::Session;
-use super::world::{World, dated_message, message};
-use crate::servers::TIMEOUT;
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::{World, dated_message, message};
 
 pub(super) async fn deliver(inbox: &Inbox, session: &mut Session, message: &Message) -> bool {
     session.begin().await.unwrap();
@@ -20,13 +18,7 @@ pub(super) async fn deliver(inbox: &Inbox, session: &mut Session, message: &Mess
 /// Deletes expired marks. Retries while MariaDB's purge locks the tables, which may take longer than the
 /// clean-up's lock timeout.
 async fn clean_up(inbox: &Inbox, session: &mut Session) -> usize {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match inbox.clean_up(session).await {
-            Ok(emptied) => return emptied,
-            Err(error) => assert!(Instant::now() < deadline, "{error}"),
-        }
-    }
+    retry_until_ok("the clean-up", async || inbox.clean_up(session).await).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

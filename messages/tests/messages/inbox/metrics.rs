@@ -2,19 +2,19 @@
 
 use std::future::pending;
 
+use unanimo_harness::{TestMetrics, once, wait_until};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database as _, Dialect, Inbox, Message,
 };
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::quick;
-use super::world::{World, message, wait_until};
-use crate::test_metrics::{TestMetrics, once};
 
 // Runs on one thread, because the metrics recorder is thread-local.
 #[tokio::test]
 async fn metrics_count_messages_by_outcome() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_messages_");
     let name = |name: &str| format!("unanimo_consumer_{name}{{consumer=billing}}");
     let world = World::new(Dialect::Postgres, "metrics").await;
     let broker = Broker::default();
@@ -64,7 +64,7 @@ async fn metrics_count_messages_by_outcome() {
 
 #[tokio::test]
 async fn a_message_counts_as_stalled_while_its_database_fails() {
-    let metrics = TestMetrics::start();
+    let metrics = TestMetrics::start("unanimo_messages_");
     let world = World::new(Dialect::Postgres, "stalled").await;
     world
         .run("alter table unanimo_dead_letters add constraint broken check (false)")

@@ -3,9 +3,8 @@
 use tokio::task::block_in_place;
 use unanimo_harness::MariaDbServer;
 use unanimo_messages::{Connection as _, Dialect, Inbox, Mark, Message, OffsetStore, create_consumer_tables};
-
-use super::session::Session;
-use super::world::{World, message};
+use unanimo_service_database::session::Session;
+use unanimo_service_database::world::{World, message};
 
 const LOG: &str = "orders/0";
 const ROWS: &str = "select count(*) from unanimo_inbox_offsets";

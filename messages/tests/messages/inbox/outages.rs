@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use tokio::sync::Semaphore;
+use unanimo_harness::{Log, wait_until};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database, Delivery, Dialect, Inbox, Message,
     SubscribeError, Subscriber,
 };
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message, take_effect};
 
 use super::broker::Broker;
 use super::consumers::{EmptyDatabase, quick};
-use super::session::{Service, Session};
-use super::world::{World, message, take_effect, wait_until};
-use crate::log;
 
 /// A database that counts the connections that it refuses.
 struct CountingDatabase {
@@ -119,7 +119,7 @@ impl Database for SwitchingDatabase {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_does_not_read_blocked_keys_from_a_fenced_primary() {
-    log::start();
+    Log::of_process();
     for world in World::both("fenced_primary").await {
         let name = format!("fenced-{:?}", world.dialect);
         let (broker, is_switched) = (Broker::default(), Arc::new(AtomicBool::new(false)));
@@ -132,7 +132,7 @@ async fn a_consumer_does_not_read_blocked_keys_from_a_fenced_primary() {
         let consumer = Consumer::new(Inbox::new(&name), broker.subscribe(), database).options(quick());
         let running = tokio::spawn(consumer.run(handler, pending()));
         wait_until("an outage", async || {
-            broker.len() == 0 || log::lines(&[name.as_str(), "database is unavailable"]) > 0
+            broker.len() == 0 || Log::of_process().count(&[name.as_str(), "database is unavailable"]) > 0
         })
         .await;
         assert_eq!(broker.len(), 1, "{name}");
@@ -247,7 +247,7 @@ impl Subscriber for BrokerWithoutQueue {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_cause_of_an_outage_is_logged_once() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "causes").await;
     let attempts = Arc::new(AtomicU32::new(0));
     let subscriber = BrokerWithoutQueue(Arc::clone(&attempts));
@@ -260,7 +260,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
         "the incomplete broker has no such queue",
     ] {
         assert_eq!(
-            log::lines(&["cannot receive from the broker", cause]),
+            Log::of_process().count(&["cannot receive from the broker", cause]),
             1,
             "{cause}"
         );
@@ -272,7 +272,7 @@ async fn each_cause_of_an_outage_is_logged_once() {
 /// one yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_windows_table_is_not_reported_as_an_outage() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "windowless").await;
     world
         .run("alter table unanimo_inbox_windows rename to windows")
@@ -285,7 +285,7 @@ async fn a_missing_windows_table_is_not_reported_as_an_outage() {
         world.database.clone(),
     );
     let running = tokio::spawn(consumer.run(handler, pending()));
-    let logged = |event| log::lines(&["consumer=windowless", event]);
+    let logged = |event| Log::of_process().count(&["consumer=windowless", event]);
     wait_until("a warning", async || logged("may be deleted early") > 0).await;
     world
         .run("alter table windows rename to unanimo_inbox_windows")
@@ -300,7 +300,7 @@ async fn a_missing_windows_table_is_not_reported_as_an_outage() {
 /// Renaming the table simulates a consumer whose role lacks the privilege to insert dead letters.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_cannot_be_set_aside_is_logged_once() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "unstored").await;
     world
         .run("alter table unanimo_dead_letters rename to hidden")
@@ -317,7 +317,7 @@ async fn a_message_that_cannot_be_set_aside_is_logged_once() {
     let running = tokio::spawn(consumer.options(quick()).run(handler, pending()));
     // The consumer moves a message to the dead letters after five attempts.
     wait_until("further attempts", async || calls.load(Ordering::Relaxed) > 15).await;
-    let logged = |event| log::lines(&["consumer=unstored", event]);
+    let logged = |event| Log::of_process().count(&["consumer=unstored", event]);
     assert_eq!(logged("cannot store a message"), 1);
     assert_eq!(logged("message failed"), 1);
     assert_eq!(logged("database is unavailable"), 0);
@@ -330,7 +330,7 @@ async fn a_message_that_cannot_be_set_aside_is_logged_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_of_dead_letters_is_rate_limited() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "flooding").await;
     let (broker, begun) = (Broker::default(), Instant::now());
     broker.send((1..=100).map(|key| message(key, key)));
@@ -345,13 +345,13 @@ async fn the_log_of_dead_letters_is_rate_limited() {
     world
         .wait_for(100, "select count(*) from unanimo_blocked_keys")
         .await;
-    log::assert_rate_limited(&["consumer=flooding", "a bug"], begun);
+    Log::of_process().assert_rate_limited(&["consumer=flooding", "a bug"], begun);
     running.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_claim_is_logged_once_and_not_as_resolved() {
-    log::start();
+    Log::of_process();
     let world = World::new(Dialect::Postgres, "unclaimed").await;
     let broker = Broker::default();
     broker.send([message(1, 0)]);
@@ -374,7 +374,7 @@ async fn a_failing_claim_is_logged_once_and_not_as_resolved() {
          create trigger refuse before update on unanimo_blocked_keys for each row execute function refuse()";
     world.run(refuse).await;
     world.wait_for(3, "select least(last_value, 3) from claims").await;
-    let logged = ["no claims", "resolved"].map(|text| log::lines(&["consumer=unclaimed", text]));
+    let logged = ["no claims", "resolved"].map(|text| Log::of_process().count(&["consumer=unclaimed", text]));
     assert_eq!(logged, [1, 0]);
     running.abort();
 }

@@ -1,8 +1,7 @@
 //! A service's own sqlx connections, on which sqlx's count of open transactions is zero.
 
 use unanimo_messages::{Connection, Dialect};
-
-use super::world::World;
+use unanimo_service_database::world::World;
 
 const EFFECT: &str = "update effects set handled = handled + 1";
 

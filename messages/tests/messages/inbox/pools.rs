@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
 use tokio::select;
+use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Bytes, Column, Connection as _, Consumer, ConsumerOptions, Database, DeadLetters, Dialect,
     Inbox, Message, Row, Sql as _,
 };
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::quick;
-use super::world::{World, message, wait_until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pool_of_sqlx_is_the_database_of_a_consumer() {

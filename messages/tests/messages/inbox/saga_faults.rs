@@ -8,16 +8,16 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
+use unanimo_harness::{Log, wait_until};
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Sagas, Status, Step};
 use unanimo_messages::{
     BoxError, Connection as _, ConsumerOptions, DeadLetters, Dialect, Event, MAX_PAYLOAD, Outbox,
 };
+use unanimo_service_database::world::World;
 
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::sagas::{Checkout, Order, Shop, wait_for};
-use super::world::{World, wait_until};
-use crate::log;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_cannot_end_is_compensated_at_its_deadline() {
@@ -502,17 +502,17 @@ async fn an_operator_compensates_a_step_that_has_committed_by_itself() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_saga_that_stops_after_one_attempt_is_logged_as_needing_an_operator() {
-    log::start();
+    Log::of_process();
     let shop = Shop::start(World::new(Dialect::MariaDb, "saga_stop_logged").await).await;
     let process = stop_at_own_commit(&shop, "stopped").await;
     let line = ["message needs an operator", "consumer=stopped", "attempts=1"];
-    assert_eq!(log::lines(&line), 1);
+    assert_eq!(Log::of_process().count(&line), 1);
     process.abort();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_check_for_a_commit_by_the_step_is_logged() {
-    log::start();
+    Log::of_process();
     let shop = Shop::start(World::new(Dialect::MariaDb, "saga_unchecked").await).await;
     let hide = async |sql: &mut CrashingSession, _: &mut Order| -> Result<Progress, BoxError> {
         sql.run("commit; set session transaction read write").await?;
@@ -523,7 +523,7 @@ async fn a_failed_check_for_a_commit_by_the_step_is_logged() {
     let process = shop.run(&saga, "unchecked", shop.database(), quick());
     assert!(shop.begin(&saga, "42").await);
     let line = ["cannot check whether", "saga=unchecked", "doesn't exist"];
-    wait_until("a warning", async || log::lines(&line) > 0).await;
+    wait_until("a warning", async || Log::of_process().count(&line) > 0).await;
     process.abort();
 }
 

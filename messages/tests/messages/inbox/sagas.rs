@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use tokio::select;
 use tokio::task::JoinHandle;
+use unanimo_harness::wait_until;
 use unanimo_messages::saga::{
     CallKeys, Instance, Progress, Saga, SagaError, Sagas, Status, Step, create_saga_tables,
 };
@@ -17,13 +18,13 @@ use unanimo_messages::{
     BoxError, Connection as _, ConsumerOptions, Event, Message, Outbox, PublishError, Publisher, Relay,
     RelayOptions,
 };
+use unanimo_service_database::servers::connect_with_retry;
+use unanimo_service_database::session::Service;
+use unanimo_service_database::world::World;
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::crashing_database::{CrashingDatabase, CrashingSession};
-use super::session::Service;
-use super::world::{World, wait_until};
-use crate::servers::connect_with_retry;
 
 /// A broker for each topic.
 #[derive(Clone, Default)]

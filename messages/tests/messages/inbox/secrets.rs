@@ -5,16 +5,17 @@ use std::future::pending;
 use std::path::{Path, PathBuf};
 
 use unanimo_core::error_chain;
+use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Dialect, Event, Inbox, MariaDbConnector, Message,
     Outbox, PostgresConnector, Relay, RelayError, RelayOptions, SendError,
 };
+use unanimo_service_database::servers::postgres_folder;
+use unanimo_service_database::session::Service;
+use unanimo_service_database::world::World;
 
 use super::broker::Broker;
 use super::consumers::quick;
-use super::session::Service;
-use super::world::{World, wait_until};
-use crate::servers::postgres_folder;
 
 /// How a service reaches its database.
 struct Access {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{BoxError, Connection as _, Consumer, ConsumerOptions, DeadLetters, Inbox, Message};
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::sagas::{Checkout, Order, Shop, wait_for};
-use super::world::{World, message};
 
 const NAMES: [&str; 5] = ["shard1", "shard2", "shard10", "shard", "shard-admin"];
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use unanimo_broker_suite::{guarantees, standby};
 use unanimo_messages::{Delivery, SubscribeError, Subscriber};
 
 use super::broker::{Broker, Subscription};
-use crate::{guarantees, standby};
 
 /// Takes a second for each delivery, and fails the acknowledgement of the broker's second delivery.
 struct SlowSubscriber {

@@ -5,12 +5,12 @@ use tokio::task::block_in_place;
 use unanimo_harness::PostgresServer;
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Step, create_saga_tables};
 use unanimo_messages::{BoxError, Connection as _, Database, Dialect, Outbox, Sql as _};
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::world::World;
 use unanimo_sql::DatabasePool;
 
 use super::sagas::{Checkout, Order};
-use super::world::World;
 use crate::absent_standby::AbsentStandby;
-use crate::servers::folder;
 
 async fn start(name: &str) -> (PostgresServer, World) {
     let server = block_in_place(|| PostgresServer::start(&folder(name), &[])).unwrap();

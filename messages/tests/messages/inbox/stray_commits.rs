@@ -5,14 +5,14 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use unanimo_harness::Log;
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, ConsumerOptions, Database as _, Dialect, Inbox, Message,
 };
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::{quick, until_empty};
-use super::world::{World, message};
-use crate::log;
 
 const EFFECT: &str = "update effects set handled = handled + 1";
 const STATE: &str = "select handled, (select count(*) from unanimo_blocked_keys where error like '%partly committed%') from effects";
@@ -20,7 +20,7 @@ const STATE: &str = "select handled, (select count(*) from unanimo_blocked_keys 
 /// Consumes one message. The handler runs `first` at its first attempt, and [`EFFECT`] at later ones. Returns
 /// the number of warnings.
 async fn consume(world: &World, name: &str, attempts: u32, first: &'static [&str]) -> usize {
-    log::start();
+    Log::of_process();
     let (broker, inbox) = (Broker::default(), Inbox::new(name));
     broker.send([message(1, 0)]);
     let (database, marks, is_first) = (
@@ -49,7 +49,7 @@ async fn consume(world: &World, name: &str, attempts: u32, first: &'static [&str
     );
     until_empty(&broker).await;
     running.abort();
-    log::lines(&["marked as handled", &format!("consumer={name} ")])
+    Log::of_process().count(&["marked as handled", &format!("consumer={name} ")])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +84,7 @@ async fn the_error_of_a_handler_is_logged_if_its_message_is_marked_nevertheless(
         for attempts in [1, 10] {
             let name = format!("marked_{attempts}_{:?}", world.dialect);
             assert_eq!(consume(&world, &name, attempts, &["commit", FAIL]).await, 1);
-            assert_eq!(log::lines(&[&name, "from_nowhere"]), 1);
+            assert_eq!(Log::of_process().count(&[&name, "from_nowhere"]), 1);
         }
         assert_eq!(consume(&world, "unmarked", 10, &[FAIL]).await, 0);
     }

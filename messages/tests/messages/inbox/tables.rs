@@ -4,21 +4,20 @@ use std::future::pending;
 use std::sync::Arc;
 
 use unanimo_core::error_chain;
-use unanimo_harness::MariaDbServer;
+use unanimo_harness::{Log, MariaDbServer, wait_until};
 use unanimo_messages::saga::{Progress, Saga, Status, Step, create_saga_tables};
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Dialect, Inbox, Message, Outbox,
     create_consumer_tables,
 };
+use unanimo_service_database::servers::folder;
+use unanimo_service_database::session::{Service, Session};
+use unanimo_service_database::world::{World, message};
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::crashing_database::CrashingSession;
 use super::sagas::{Order, Shop, wait_for};
-use super::session::{Service, Session};
-use super::world::{World, message, wait_until};
-use crate::log;
-use crate::servers::folder;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_table_creation_is_serialized() {
@@ -137,7 +136,7 @@ async fn nothing_counts_as_new_while_a_table_lacks_its_primary_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_consumer_waits_until_its_tables_are_safe() {
-    log::start();
+    Log::of_process();
     for world in World::both("unsafe_inbox").await {
         let remedy = world.make_unsafe("unanimo_inbox_07").await;
         let broker = Broker::default();
@@ -146,7 +145,7 @@ async fn a_consumer_waits_until_its_tables_are_safe() {
         let consumer = Consumer::new(Inbox::new("billing"), broker.subscribe(), world.database.clone());
         let running = tokio::spawn(consumer.options(quick()).run(handler, pending()));
         wait_until("the remedy", async || {
-            log::lines(&[&remedy]) > 0 || broker.len() == 0
+            Log::of_process().count(&[&remedy]) > 0 || broker.len() == 0
         })
         .await;
         assert_eq!(broker.len(), 1);
@@ -158,7 +157,7 @@ async fn a_consumer_waits_until_its_tables_are_safe() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_saga_waits_until_its_table_is_safe() {
-    log::start();
+    Log::of_process();
     for shop in Shop::both("unsafe_sagas").await {
         let remedy = shop.world.make_unsafe("unanimo_sagas").await;
         let step = Step::new("pay", async |_: &mut CrashingSession, _: &mut Order| {
@@ -171,7 +170,7 @@ async fn a_saga_waits_until_its_table_is_safe() {
         let running_sagas = "select count(*) from unanimo_sagas where status = 'running'";
         let is_running = async || shop.world.integers(running_sagas).await == [1];
         wait_until("the remedy", async || {
-            log::lines(&[&remedy]) > 0 || !is_running().await
+            Log::of_process().count(&[&remedy]) > 0 || !is_running().await
         })
         .await;
         assert!(is_running().await);

@@ -17,18 +17,17 @@ use tracing::instrument::{Instrument as _, WithSubscriber as _};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use unanimo_client::{Client, Decision, Operation};
-use unanimo_coordinator::Config;
-use unanimo_harness::{NodeConfig, PortBlock, Processes};
+use unanimo_harness::InProcessCluster;
 use unanimo_messages::{BoxError, Consumer, Dialect, Event, Inbox, Message, Outbox, Relay, RelayOptions};
 use unanimo_participant::ParticipantOptions;
 use unanimo_postgres::{Postgres, Sql, Vote};
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::world::World;
 
 use super::broker::Broker;
 use super::consumers::quick;
 use super::transactions::serve;
-use super::world::World;
 use crate::collector::Collector;
-use crate::servers::TIMEOUT;
 
 const NODES: u16 = 3;
 
@@ -93,29 +92,16 @@ async fn a_trace_goes_through_all_nodes_participants_and_messages() {
     let (collector, endpoint) = Collector::start().await;
     let provider = export_to(endpoint);
     let world = World::new(Dialect::Postgres, "traces").await;
-    let (folder, ports) = (tempfile::tempdir().unwrap(), PortBlock::claim().unwrap());
-    let nodes: Vec<(u64, String)> = (0..NODES)
-        .map(|place| (u64::from(place) + 1, ports.address(place)))
-        .collect();
-    let processes = Processes::<u64>::new(folder.path());
-    for (node, address) in &nodes {
-        let config = NodeConfig {
-            cluster: "traced",
-            node: *node,
-            listen: address,
-            data: &processes.data(*node),
-            peers: nodes.clone(),
-            // A long timeout, because votes may wait for a stalled disk.
-            settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
-        };
-        let config = Config::load(&processes.write_config(*node, config).unwrap()).unwrap();
-        tokio::spawn(unanimo_coordinator::run(config, pending()));
-    }
+    // A long timeout, because votes may wait for a stalled disk.
+    let coordinators = InProcessCluster::start("traced", NODES, "limits.voting_timeout_ms = 60000");
+    let nodes: Vec<(u64, String)> = (1..).zip(coordinators.addresses()).collect();
 
     let (cluster, name) = ("traced".parse().unwrap(), "orders".parse().unwrap());
-    let coordinators = nodes.iter().map(|(_, address)| address);
-    let data = folder.path().join("orders");
-    let mut options = ParticipantOptions::new(cluster, name, ports.address(NODES), coordinators, data);
+    let (address, data) = (
+        coordinators.spare_address(0),
+        coordinators.folder().join("orders"),
+    );
+    let mut options = ParticipantOptions::new(cluster, name, address, coordinators.addresses(), data);
     options.in_flight = 10;
     let postgres = Postgres::connect(&world.url, &options).await.unwrap();
     let broker = Broker::default();

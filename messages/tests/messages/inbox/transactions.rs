@@ -4,21 +4,19 @@ use std::future::pending;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use unanimo_client::{Client, Decision, ErrorReason, IdempotencyKey, Operation, ParticipantId, SubmitError};
-use unanimo_coordinator::Config;
-use unanimo_harness::{NodeConfig, PortBlock, Processes};
+use unanimo_harness::{InProcessCluster, wait_until};
 use unanimo_messages::{BoxError, Consumer, Dialect, HANDLED, Inbox, Mark, Message};
 use unanimo_participant::{Participant, ParticipantOptions};
 use unanimo_postgres::{Postgres, PostgresOptions, Sql, Vote};
+use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::world::{World, dated_message, message};
 
 use super::broker::Broker;
 use super::consumers::{quick, until_empty};
-use super::world::{World, dated_message, message, wait_until};
-use crate::servers::TIMEOUT;
 
 /// The operation of the consumer's own service.
 #[derive(Deserialize, Serialize)]
@@ -46,8 +44,7 @@ async fn sell(sql: &mut Sql, item: String) -> Result<Vote, BoxError> {
 
 /// A coordinator and two services, each with its own database.
 struct Deployment {
-    folder: TempDir,
-    ports: PortBlock,
+    coordinator: InProcessCluster,
     shipping: World,
     stock: World,
 }
@@ -56,8 +53,8 @@ impl Deployment {
     /// Also returns a client that has pinned an earlier cluster at the same address.
     async fn start() -> (Self, Client) {
         let shop = Self {
-            folder: tempfile::tempdir().unwrap(),
-            ports: PortBlock::claim().unwrap(),
+            // A long timeout, because votes may wait for a stalled disk.
+            coordinator: InProcessCluster::new("shop", 1, "limits.voting_timeout_ms = 60000"),
             shipping: World::new(Dialect::Postgres, "shipping").await,
             stock: World::new(Dialect::Postgres, "stock").await,
         };
@@ -67,52 +64,36 @@ impl Deployment {
         let stock = "create table stock (item text primary key, number bigint not null); insert into stock values ('lamp', 100), ('sofa', 0)";
         shop.stock.run(stock).await;
         let (survivor, lost) = (shop.client(), CancellationToken::new());
-        let running = tokio::spawn(unanimo_coordinator::run(
-            shop.config("lost"),
-            lost.clone().cancelled_owned(),
-        ));
+        let mut earlier = shop.coordinator.config(1);
+        earlier.data = shop.coordinator.folder().join("lost");
+        let running = tokio::spawn(unanimo_coordinator::run(earlier, lost.clone().cancelled_owned()));
         survivor
             .outcome(survivor.new_transaction(), TIMEOUT)
             .await
             .unwrap();
         lost.cancel();
         running.await.unwrap().unwrap();
-        tokio::spawn(unanimo_coordinator::run(shop.config("coordinator"), pending()));
+        shop.coordinator.spawn(1);
 
-        let options = shop.options("shipping", 1);
+        let options = shop.options("shipping", 0);
         let postgres = connect(&shop.shipping, &options).await;
         serve(options, postgres.operation(ship)).await;
-        let options = shop.options("stock", 2);
+        let options = shop.options("stock", 1);
         let postgres = connect(&shop.stock, &options).await;
         serve(options, postgres.operation(sell)).await;
         (shop, survivor)
     }
 
-    fn config(&self, name: &'static str) -> Config {
-        let (folder, address) = (self.folder.path(), self.ports.address(0));
-        let processes = Processes::<&str>::new(folder);
-        let config = NodeConfig {
-            cluster: "shop",
-            node: 1,
-            listen: &address,
-            data: &folder.join(name),
-            peers: vec![(1, address.clone())],
-            // A long timeout, because votes may wait for a stalled disk.
-            settings: "limits.voting_timeout_ms = 60000".parse().unwrap(),
-        };
-        Config::load(&processes.write_config(name, config).unwrap()).unwrap()
-    }
-
-    fn options(&self, name: &str, port: u16) -> ParticipantOptions {
-        let (cluster, data) = ("shop".parse().unwrap(), self.folder.path().join(name));
-        let (name, address) = (name.parse().unwrap(), self.ports.address(port));
-        let mut options = ParticipantOptions::new(cluster, name, address, [self.ports.address(0)], data);
+    fn options(&self, name: &str, index: u16) -> ParticipantOptions {
+        let (cluster, data) = ("shop".parse().unwrap(), self.coordinator.folder().join(name));
+        let (name, address) = (name.parse().unwrap(), self.coordinator.spare_address(index));
+        let mut options = ParticipantOptions::new(cluster, name, address, [self.coordinator.address()], data);
         options.in_flight = 50;
         options
     }
 
     fn client(&self) -> Client {
-        Client::connect("shop".parse().unwrap(), [self.ports.address(0)]).unwrap()
+        Client::connect("shop".parse().unwrap(), [self.coordinator.address()]).unwrap()
     }
 
     /// The number of shipped orders, and of distinct ones.

@@ -5,10 +5,10 @@ use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_messages::Outbox;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceManager};
 use unanimo_postgres::{Postgres, PostgresOptions};
+use unanimo_service_database::servers::{TIMEOUT, connect_with_retry};
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event};
-use crate::servers::{TIMEOUT, connect_with_retry};
 
 fn transaction(n: u64) -> TransactionId {
     let time = Timestamp::from_unix_ms(1_700_000_000_000 + n);

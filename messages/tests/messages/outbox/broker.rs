@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use unanimo_messages::{Message, PublishError, Publisher};
-
-use crate::servers::TIMEOUT;
+use unanimo_service_database::servers::TIMEOUT;
 
 /// Clones share their state.
 #[derive(Clone, Debug, Default)]

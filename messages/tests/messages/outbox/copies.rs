@@ -3,16 +3,15 @@
 use std::future::pending;
 
 use tokio::task::block_in_place;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{Log, PostgresServer};
 use unanimo_messages::{
     BoxError, Consumer, Database as _, Delivery, Inbox, Message, Outbox, PostgresConnector, SubscribeError,
     Subscriber, create_consumer_tables,
 };
+use unanimo_service_database::servers::folder;
 
 use super::broker::RefusingBroker;
-use super::support::{TestOutbox, wait_for_log};
-use crate::log;
-use crate::servers::folder;
+use super::support::TestOutbox;
 
 struct IdleSubscriber;
 
@@ -30,7 +29,7 @@ impl Subscriber for IdleSubscriber {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscribed_copy_is_refused_and_then_gets_its_sequences() {
-    log::start();
+    Log::of_process();
     let start =
         |name| block_in_place(|| PostgresServer::start(&folder(name), &[("wal_level", "logical")])).unwrap();
     let servers = ["origin", "copy"].map(start);
@@ -66,7 +65,9 @@ async fn a_subscribed_copy_is_refused_and_then_gets_its_sequences() {
     let consumer = Consumer::new(Inbox::new("on-a-copy"), IdleSubscriber, database);
     let running = tokio::spawn(consumer.run(async |_: Message| Ok::<(), BoxError>(()), pending()));
     for refused in ["relay session failed", "on-a-copy"] {
-        wait_for_log(&[refused, "a logical subscription still fills"]).await;
+        Log::of_process()
+            .wait_for(&[refused, "a logical subscription still fills"])
+            .await;
     }
     assert_eq!(broker.deliveries(), 0);
 
@@ -108,7 +109,7 @@ async fn a_service_that_starts_before_the_relay_sends_behind_the_copied_messages
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relay_waits_for_the_end_of_a_restore() {
-    log::start();
+    Log::of_process();
     let (world, broker) = (
         TestOutbox::postgres("half_restored").await,
         RefusingBroker::default(),
@@ -118,7 +119,9 @@ async fn a_relay_waits_for_the_end_of_a_restore() {
         .await;
     world.commit("a1").await;
     let _relay = world.relay(&broker).await;
-    wait_for_log(&["relay session failed", "let the restore finish"]).await;
+    Log::of_process()
+        .wait_for(&["relay session failed", "let the restore finish"])
+        .await;
     assert_eq!(broker.deliveries(), 0);
     sql.run("alter table unanimo_outbox add primary key (position)")
         .await;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use tokio::time::timeout;
+use unanimo_harness::Log;
 use unanimo_messages::{EventWithHeaders, Message, Outbox, Relay, SendError};
+use unanimo_service_database::servers::TIMEOUT;
 
 use super::broker::{Answer, RefusingBroker};
-use super::support::{TestOutbox, event, on_both_databases, wait_for_log};
-use crate::log;
-use crate::servers::TIMEOUT;
+use super::support::{TestOutbox, event, on_both_databases};
 
 on_both_databases![
     headers_reach_the_broker_and_the_list_of_refusals,
@@ -81,7 +81,7 @@ async fn a_relay_that_follows_the_log_sends_headers() {
 }
 
 async fn a_branch_in_doubt_defers_only_the_columns_for_headers(world: TestOutbox) {
-    log::start();
+    Log::of_process();
     let mut branch = world.connect().await;
     branch
         .run("alter table unanimo_outbox drop column content_type, drop column headers")
@@ -94,7 +94,9 @@ async fn a_branch_in_doubt_defers_only_the_columns_for_headers(world: TestOutbox
     assert_eq!(broker.texts(1).await, ["b2"]);
     let error = commit(&world, with_headers("c3")).await.unwrap_err().to_string();
     assert!(error.contains("the relay adds them"), "{error}");
-    wait_for_log(&["migration of the outbox deferred", "alter table unanimo_outbox"]).await;
+    Log::of_process()
+        .wait_for(&["migration of the outbox deferred", "alter table unanimo_outbox"])
+        .await;
 
     branch.run(&decision).await;
     let columns = format!(

@@ -4,10 +4,10 @@ use tokio::task::{JoinHandle, block_in_place};
 use tokio::time::timeout;
 use unanimo_harness::{MariaDbServer, PostgresServer};
 use unanimo_messages::{Event, Outbox};
+use unanimo_service_database::servers::{TIMEOUT, folder};
 
 use super::broker::RefusingBroker;
 use super::support::{Connection, TestOutbox, event, on_both_databases};
-use crate::servers::{TIMEOUT, folder};
 
 on_both_databases![
     senders_without_a_common_key_do_not_wait_for_each_other,

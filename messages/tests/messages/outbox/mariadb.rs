@@ -8,15 +8,14 @@ use mysql_async::prelude::Queryable as _;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
-use unanimo_harness::{Flavor, MariaDbServer, PortBlock};
+use unanimo_harness::{Flavor, Log, MariaDbServer, PortBlock};
 use unanimo_messages::{
     Database as _, Event, MariaDbConnector, Message, Outbox, PublishError, Publisher, Relay, Sql as _,
 };
+use unanimo_service_database::servers::{TIMEOUT, connect_with_retry, folder, numbers};
 
 use super::broker::RefusingBroker;
-use super::support::{TestOutbox, event, wait_for_log};
-use crate::log;
-use crate::servers::{TIMEOUT, connect_with_retry, folder, numbers};
+use super::support::{TestOutbox, event};
 
 async fn start(name: &'static str, settings: &'static [(&'static str, &'static str)]) -> MariaDbServer {
     let start = move || MariaDbServer::start(&folder(name), settings);
@@ -108,7 +107,7 @@ async fn a_message_is_sent_whose_row_is_inserted_after_later_positions_were_read
 
 #[tokio::test]
 async fn a_relay_on_galera_sends_nothing() {
-    log::start();
+    Log::of_process();
     let ports = PortBlock::claim().unwrap();
     let cluster = format!("gmcast.listen_addr=tcp://{}", ports.address(0));
     let settings = [
@@ -127,7 +126,9 @@ async fn a_relay_on_galera_sends_nothing() {
     world.commit("a1").await;
     let broker = RefusingBroker::default();
     let relay = world.relay(&broker).await;
-    wait_for_log(&["relay session failed", "use a server with a single primary"]).await;
+    Log::of_process()
+        .wait_for(&["relay session failed", "use a server with a single primary"])
+        .await;
     relay.stop().await;
     assert_eq!(broker.deliveries(), 0);
 }
@@ -163,20 +164,22 @@ async fn a_crash_undoes_no_transaction_whose_message_was_sent() {
 
 #[tokio::test]
 async fn a_relay_on_a_server_without_json_table_sends_nothing() {
-    log::start();
+    Log::of_process();
     let server = start_mariadb("outdated", &[("version", "10.5.29-MariaDB")]);
     let world = TestOutbox::in_database("outdated", server.url("")).await;
     world.commit("a1").await;
     let broker = RefusingBroker::default();
     let relay = world.relay(&broker).await;
-    wait_for_log(&["relay session failed", "use MariaDB 10.6 or later"]).await;
+    Log::of_process()
+        .wait_for(&["relay session failed", "use MariaDB 10.6 or later"])
+        .await;
     relay.stop().await;
     assert_eq!(broker.deliveries(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_relay_that_cannot_delete_sends_nothing() {
-    log::start();
+    Log::of_process();
     let server = start(
         "undeletable",
         &[
@@ -224,7 +227,9 @@ async fn a_relay_that_cannot_delete_sends_nothing() {
         let relay = connect_with_retry(|| Relay::start(options.clone(), broker.clone()))
             .await
             .unwrap();
-        wait_for_log(&["relay session failed", remedy]).await;
+        Log::of_process()
+            .wait_for(&["relay session failed", remedy])
+            .await;
         relay.stop().await;
         sql.run(right).await;
         assert_eq!(broker.deliveries(), 0, "{remedy}");

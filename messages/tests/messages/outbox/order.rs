@@ -6,10 +6,10 @@ use futures::future::join_all;
 use rand::Rng as _;
 use tokio::time::timeout;
 use unanimo_messages::{Event, Outbox};
+use unanimo_service_database::servers::TIMEOUT;
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, on_both_databases, postgres};
-use crate::servers::TIMEOUT;
 
 on_both_databases![only_transactions_with_the_same_key_are_serialized];
 

@@ -77,7 +77,7 @@ async fn a_commit_fails_after_a_refused_copy() {
 
 #[tokio::test]
 async fn a_relay_refuses_a_server_without_fsync() {
-    let folder = crate::servers::folder("relay-without-fsync");
+    let folder = unanimo_service_database::servers::folder("relay-without-fsync");
     let server = unanimo_harness::PostgresServer::start(&folder, &[("fsync", "off")]).unwrap();
     let options = unanimo_messages::RelayOptions::new(server.url("postgres"), "shop");
     let started = unanimo_messages::Relay::start(options, super::broker::RefusingBroker::default()).await;

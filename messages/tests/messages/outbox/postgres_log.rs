@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use unanimo_harness::Log;
 use unanimo_messages::{Relay, RelayOptions};
 
 use super::broker::RefusingBroker;
-use super::support::{RELAY, RESTORE, TestOutbox, wait_for_log};
-use crate::log;
+use super::support::{RELAY, RESTORE, TestOutbox};
 
 /// Counts the relay's replication slots.
 const SLOTS: &str = "select count(*) from pg_replication_slots \
@@ -89,13 +89,15 @@ async fn a_relay_follows_the_log_of_a_recreated_table() {
 
 #[tokio::test]
 async fn a_relay_without_logical_replication_polls_and_reports_why() {
-    log::start();
+    Log::of_process();
     let world = TestOutbox::postgres("log_replica").await;
     let broker = RefusingBroker::default();
     let _relay = Relay::start(options(&world), broker.clone()).await.unwrap();
     world.commit("a1").await;
     assert_eq!(broker.texts(1).await, ["a1"]);
-    wait_for_log(&["logical replication failed", "wal_level is replica: set it"]).await;
+    Log::of_process()
+        .wait_for(&["logical replication failed", "wal_level is replica: set it"])
+        .await;
     let world = TestOutbox::mariadb("log_mariadb").await;
     let error = Relay::start(options(&world), broker).await.unwrap_err();
     assert!(error.to_string().contains("leave out follow_log"), "{error}");

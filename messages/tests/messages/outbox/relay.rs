@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
+use unanimo_harness::Log;
 use unanimo_messages::{Message, Outbox, Refusals, Relay, RelayOptions};
 
 use super::broker::{Answer, RefusingBroker};
-use super::support::{RELAY, TestOutbox, event, on_both_databases, wait_for_log};
-use crate::log;
+use super::support::{RELAY, TestOutbox, event, on_both_databases};
 
 on_both_databases![
     a_message_arrives_after_its_commit,
@@ -222,7 +222,7 @@ async fn a_backlog_of_a_stopped_key_blocks_no_other_key(world: TestOutbox) {
 
 #[tokio::test]
 async fn a_refusal_is_logged_once_with_its_remedy() {
-    log::start();
+    Log::of_process();
     let world = TestOutbox::postgres("refusals_logged").await;
     let broker = RefusingBroker::default();
     broker.answer("oversized", Answer::Refusal);
@@ -236,7 +236,7 @@ async fn a_refusal_is_logged_once_with_its_remedy() {
         "topic=oversized",
         "retry or drop it",
     ];
-    assert_eq!(log::lines(&line), 1);
+    assert_eq!(Log::of_process().count(&line), 1);
 }
 
 async fn a_full_queue_stops_only_its_topic(world: TestOutbox) {
@@ -257,19 +257,21 @@ async fn a_full_queue_stops_only_its_topic(world: TestOutbox) {
 
 #[tokio::test]
 async fn each_cause_of_an_outage_is_logged_once() {
-    log::start();
+    Log::of_process();
     let world = TestOutbox::postgres("causes").await;
     let broker = RefusingBroker::default();
     broker.answer("causes", Answer::QueueMissing);
     let _relay = world.relay(&broker).await;
     world.commit("causes/a1").await;
     let causes = ["there is no queue causes", "the queue causes is full"];
-    wait_for_log(&["publish failed", causes[0]]).await;
+    Log::of_process().wait_for(&["publish failed", causes[0]]).await;
     broker.answer("causes", Answer::QueueFull);
-    wait_for_log(&["publish failed", causes[1]]).await;
+    Log::of_process().wait_for(&["publish failed", causes[1]]).await;
     broker.confirm("causes");
-    wait_for_log(&["publishing resumed", "causes"]).await;
-    assert_eq!(causes.map(|cause| log::lines(&[cause])), [1, 1]);
+    Log::of_process()
+        .wait_for(&["publishing resumed", "causes"])
+        .await;
+    assert_eq!(causes.map(|cause| Log::of_process().count(&[cause])), [1, 1]);
 }
 
 // The clock is paused, so that the test need not wait for the timeout in real time.

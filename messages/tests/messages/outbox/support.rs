@@ -1,17 +1,15 @@
 //! The outbox of one test, in its own schema or database.
 
 use std::sync::{LazyLock, Mutex};
-use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, retry_until_ok};
 use unanimo_messages::{Dialect, Event, EventWithHeaders, Outbox, Refusals, Relay, RelayOptions, SendError};
+use unanimo_service_database::servers::{connect_with_retry, folder, url};
 
 use super::broker::RefusingBroker;
-use crate::log;
-use crate::servers::{TIMEOUT, connect_with_retry, folder, url};
 
 /// A server with logical replication. A separate one, because a replication slot waits for all running
 /// transactions of its server, including those of other tests.
@@ -128,18 +126,11 @@ impl TestOutbox {
     /// Waits until a query returns this number.
     pub(crate) async fn wait_for(&self, query: &str, expected: i64) {
         let mut sql = self.connect().await;
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
-        loop {
-            let number = sql.number(query).await;
-            if number == expected {
-                return;
-            }
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "timed out: {query}: {number}"
-            );
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let check = async || match sql.number(query).await {
+            number if number == expected => Ok(()),
+            number => Err(number),
+        };
+        retry_until_ok(query, check).await;
     }
 }
 
@@ -201,15 +192,6 @@ pub(crate) fn event(payload: &str) -> Event<'_> {
         key: &payload[..1],
         kind: "OrderPlaced",
         payload: payload.as_bytes(),
-    }
-}
-
-/// Waits until a line of the log has all of these texts.
-pub(crate) async fn wait_for_log(parts: &[&str]) {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while log::lines(parts) == 0 {
-        assert!(tokio::time::Instant::now() < deadline, "timed out: {parts:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

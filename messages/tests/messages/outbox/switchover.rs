@@ -2,10 +2,10 @@
 
 use tokio::task::block_in_place;
 use unanimo_harness::{MariaDbServer, PostgresServer};
+use unanimo_service_database::servers::folder;
 
 use super::broker::RefusingBroker;
 use super::support::TestOutbox;
-use crate::servers::folder;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn relays_follow_a_switchover_of_postgres() {

@@ -3,11 +3,12 @@
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::timeout;
+use unanimo_harness::Log;
 use unanimo_messages::{Event, MAX_PAYLOAD, Outbox, Relay, RelayOptions};
+use unanimo_service_database::servers::TIMEOUT;
 
 use super::broker::RefusingBroker;
-use super::support::{RELAY, RESTORE, TestOutbox, event, on_both_databases, postgres, wait_for_log};
-use crate::servers::TIMEOUT;
+use super::support::{RELAY, RESTORE, TestOutbox, event, on_both_databases, postgres};
 
 on_both_databases![
     a_process_starts_while_a_transaction_has_messages,
@@ -190,7 +191,7 @@ async fn missing_slots_are_restored() {
 }
 
 async fn a_relay_waits_until_its_table_is_safe(world: TestOutbox) {
-    crate::log::start();
+    Log::of_process();
     let (damage, remedy) = match world.url.starts_with("postgres") {
         true => ("set unlogged", "set logged"),
         false => ("engine = MyISAM", "engine = InnoDB"),
@@ -201,7 +202,9 @@ async fn a_relay_waits_until_its_table_is_safe(world: TestOutbox) {
     world.commit("a1").await;
     let broker = RefusingBroker::default();
     let _relay = world.relay(&broker).await;
-    wait_for_log(&["relay session failed", &remedy]).await;
+    Log::of_process()
+        .wait_for(&["relay session failed", &remedy])
+        .await;
     assert_eq!(broker.deliveries(), 0);
     sql.run(&remedy).await;
     assert_eq!(broker.texts(1).await, ["a1"]);

@@ -42,7 +42,7 @@ pub(super) async fn measure<P: Publisher, S: Subscriber>(
     subscribe: impl Fn(&str) -> Result<S, BoxError>,
 ) -> Result<(), BoxError> {
     let duration = Duration::try_from_secs_f64(options.seconds)?;
-    let (server, mut sql) = start_database("loads", "logical").await?;
+    let (server, mut sql) = start_database("logical").await?;
     let url = server.url("postgres");
     create_consumer_tables(&mut sql).await?;
     // A first message opens the connection and declares the queue, which is not measured.
@@ -71,7 +71,7 @@ pub(super) async fn measure<P: Publisher, S: Subscriber>(
     let (confirmed, mut following) = (Arc::clone(&timed.confirmed), RelayOptions::new(&url, "rates"));
     following.follow_log = true;
     let relay = Relay::start(following, timed).await?;
-    super::wait_until(&sql, super::IS_STREAMING).await?;
+    super::wait_for_query(&sql, super::IS_STREAMING).await?;
     let delays = measure_delays(&url, duration, &confirmed).await?;
     relay.stop().await;
 

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout};
-use unanimo_messages::{Delivery, Message, PublishError, Publisher, SubscribeError, Subscriber};
+use unanimo_messages::{Bytes, Delivery, Message, PublishError, Publisher, SubscribeError, Subscriber};
 
 use crate::outcomes::publish;
 use crate::support::{TIMEOUT, message, number, receive};
@@ -20,7 +19,7 @@ const KEYS: usize = 16;
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A message with all fields. Its key and payload contain characters that need encoding.
-pub(crate) fn whole_message(topic: &str) -> Message {
+pub fn whole_message(topic: &str) -> Message {
     Message {
         trace_parent: Some("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".to_owned()),
         transaction: Some("0190-transaction".to_owned()),
@@ -29,7 +28,8 @@ pub(crate) fn whole_message(topic: &str) -> Message {
     }
 }
 
-pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S: Subscriber>(
+/// A process dies with unacknowledged messages, and its successor gets them first.
+pub async fn unacknowledged_messages_are_redelivered_before_later_ones<S: Subscriber>(
     topic: &str,
     publisher: &impl Publisher,
     subscribe: impl Fn() -> S,
@@ -63,7 +63,7 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<S:
 }
 
 /// Whether [`MIN_TIMEOUT`] has passed between two consecutive instants in `progress`, or since the last one.
-pub(crate) fn has_stalled(progress: &[Instant]) -> bool {
+pub fn has_stalled(progress: &[Instant]) -> bool {
     let mut times = progress.to_vec();
     times.push(Instant::now());
     times.windows(2).any(|step| step[1] - step[0] >= MIN_TIMEOUT)
@@ -71,8 +71,7 @@ pub(crate) fn has_stalled(progress: &[Instant]) -> bool {
 
 /// Receives message `n`, and skips redeliveries of earlier ones. A stall of the machine may cause
 /// redeliveries even of acknowledged messages.
-#[allow(dead_code, reason = "several crates share this module")]
-pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> Delivery<S::Receipt> {
+pub async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> Delivery<S::Receipt> {
     let receiving = async {
         loop {
             let delivery = receive(subscriber).await;
@@ -90,7 +89,7 @@ pub(crate) async fn receive_nth<S: Subscriber>(n: usize, subscriber: &mut S) -> 
 
 /// Receives and acknowledges these messages, whose first deliveries must be in order. After a failed
 /// acknowledgement, prefetched messages precede the redelivery.
-pub(crate) async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl Subscriber) {
+pub async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl Subscriber) {
     let (mut next, end) = (numbers.start, numbers.end);
     let mut unsettled: HashSet<usize> = numbers.collect();
     while !unsettled.is_empty() {
@@ -112,7 +111,7 @@ pub(crate) async fn settle_in_order(numbers: Range<usize>, subscriber: &mut impl
 }
 
 /// `restart` kills the server, and starts it again. It is called `kills` times.
-pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order(
+pub async fn nothing_confirmed_is_lost_or_out_of_order(
     messages_per_key: usize,
     kills: usize,
     topic: &'static str,

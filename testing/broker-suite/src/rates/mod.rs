@@ -5,7 +5,6 @@
 //! sizes and keys.
 
 mod loads;
-mod quartiles;
 mod writers;
 
 use std::collections::HashMap;
@@ -18,9 +17,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_messages::{BoxError, Message, Outbox, PublishError, Publisher, Relay, RelayOptions, Subscriber};
-
 use writers::{Mode, Turn, Writers};
 
 /// The topic of the messages that are not part of a load.
@@ -39,7 +37,7 @@ const RELAY_STATEMENT: &str = "unanimo-relay LOG:";
 const IS_STREAMING: &str = "select exists (select from pg_stat_replication where state = 'streaming')";
 
 /// The arguments of the command line.
-pub(crate) struct Options {
+pub struct Options {
     seconds: f64,
     backlog: u64,
     loads: bool,
@@ -47,7 +45,8 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    pub(crate) fn parse() -> Result<Self, BoxError> {
+    /// Reads this process's arguments.
+    pub fn parse() -> Result<Self, BoxError> {
         let arguments = std::env::args().skip(1);
         let (flags, numbers): (Vec<String>, Vec<String>) =
             arguments.partition(|argument| argument.starts_with('-'));
@@ -72,7 +71,7 @@ impl Options {
 /// Measures a relay with this broker, and prints the results. With `--json` the first line has the
 /// parameters, and the last line has all results. `connect` creates a topic if it is missing, and empties it
 /// if its length affects the rate. A subscriber starts at the first message.
-pub(crate) async fn measure<P: Publisher, S: Subscriber>(
+pub async fn measure<P: Publisher, S: Subscriber>(
     broker: &str,
     options: &Options,
     connect: impl AsyncFn(&str) -> Result<P, BoxError>,
@@ -106,7 +105,7 @@ async fn measure_source<P: Publisher>(
         false => ("polling", "replica"),
     };
     println!("{source}:");
-    let (server, sql) = start_database(source, level).await?;
+    let (server, sql) = start_database(level).await?;
     let url = server.url("postgres");
     let duration = Duration::try_from_secs_f64(options.seconds)?;
     let writers = writers::compare(&url, duration).await?;
@@ -121,7 +120,7 @@ async fn measure_source<P: Publisher>(
     // `follow_log` the backlog is written after the start, and the measured time includes the writes.
     let (relay, begun) = if follow_log {
         let relay = Relay::start(relay, publisher).await?;
-        wait_until(&sql, IS_STREAMING).await?;
+        wait_for_query(&sql, IS_STREAMING).await?;
         let begun = Instant::now();
         fill(&sql, options.backlog).await?;
         (relay, begun)
@@ -145,10 +144,9 @@ async fn measure_source<P: Publisher>(
 }
 
 /// Starts a server with this `wal_level`, and creates the accounts and the outbox.
-async fn start_database(name: &str, level: &'static str) -> Result<(PostgresServer, Client), BoxError> {
-    let folder = std::env::temp_dir().join(format!("unanimo-rates-{name}-{}", std::process::id()));
+async fn start_database(level: &'static str) -> Result<(PostgresServer, Client), BoxError> {
     let settings = [("wal_level", level), ("log_line_prefix", "%a ")];
-    let start = move || PostgresServer::start(&folder, &settings);
+    let start = move || PostgresServer::start(&fresh_folder(), &settings);
     let server = tokio::task::spawn_blocking(start).await??;
     let mut sql = connect(&server.url("postgres")).await?;
     let accounts = format!(
@@ -163,7 +161,7 @@ async fn start_database(name: &str, level: &'static str) -> Result<(PostgresServ
 /// Measures the queries per second of an idle relay, by counting them in the server's log. The server's
 /// statistics are unsuitable: they include autovacuum, and sessions report to them up to ten seconds late.
 async fn measure_idle(server: &PostgresServer, sql: &Client, duration: Duration) -> Result<f64, BoxError> {
-    wait_until(sql, "select not exists (select from unanimo_outbox)").await?;
+    wait_for_query(sql, "select not exists (select from unanimo_outbox)").await?;
     sql.batch_execute("alter system set log_statement = 'all'")
         .await?;
     sql.batch_execute("select pg_reload_conf()").await?;
@@ -181,7 +179,7 @@ async fn measure_idle(server: &PostgresServer, sql: &Client, duration: Duration)
 }
 
 /// Waits until a query returns true.
-async fn wait_until(sql: &Client, query: &str) -> Result<(), BoxError> {
+async fn wait_for_query(sql: &Client, query: &str) -> Result<(), BoxError> {
     while !sql.query_one(query, &[]).await?.try_get::<_, bool>(0)? {
         sleep(Duration::from_millis(10)).await;
     }
@@ -304,4 +302,10 @@ fn memory(line: &str) -> u64 {
     let found = status.lines().find_map(|one| one.strip_prefix(line));
     let kilobytes = found.and_then(|text| text.split_whitespace().next()?.parse::<u64>().ok());
     kilobytes.unwrap_or_default() / 1024
+}
+
+/// The lower quartile, the median and the upper quartile.
+pub fn quartiles(mut values: Vec<f64>) -> [f64; 3] {
+    values.sort_by(f64::total_cmp);
+    [1, 2, 3].map(|quarter| values[(values.len() - 1) * quarter / 4])
 }

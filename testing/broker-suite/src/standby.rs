@@ -21,7 +21,7 @@ const ATTEMPTS: usize = 5;
 
 /// The first process acknowledges all messages but the last `unacknowledged` ones, and remains the reader. A
 /// stall may end its lease, so the test then starts again with new processes.
-pub(crate) async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
+pub async fn one_process_reads_at_a_time<S: Subscriber<Receipt: Debug>>(
     topic: &str,
     publisher: &impl Publisher,
     subscribe: impl Fn() -> S,

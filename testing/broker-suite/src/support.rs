@@ -1,25 +1,15 @@
-//! Helpers for the tests of all brokers.
+//! Numbered messages, and receiving that outlasts a stall of the machine.
 
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tokio::time::timeout;
 use unanimo_messages::{Delivery, Message, SubscribeError, Subscriber};
 
 /// Long enough for a disk that stalls.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A folder that does not exist, for a server.
-pub(crate) fn fresh_folder() -> PathBuf {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let (broker, process) = (env!("CARGO_CRATE_NAME"), std::process::id());
-    std::env::temp_dir().join(format!("unanimo-{broker}-{process}-{number}"))
-}
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The n-th message of a key.
-pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
+pub fn message(topic: &str, key: &str, n: usize) -> Message {
     Message {
         id: format!("{topic}-{key}-{n}"),
         source: "shop".to_owned(),
@@ -36,7 +26,7 @@ pub(crate) fn message(topic: &str, key: &str, n: usize) -> Message {
 
 /// Whether a connection attempt or a request has timed out, for example during a stall of the machine. The
 /// next one may succeed.
-pub(crate) fn is_timeout(reason: &str) -> bool {
+pub fn is_timeout(reason: &str) -> bool {
     let texts = [
         "answer within",
         "connection attempt timed out",
@@ -47,7 +37,7 @@ pub(crate) fn is_timeout(reason: &str) -> bool {
 }
 
 /// Receives a message, and retries connection attempts and requests that time out.
-pub(crate) async fn next_delivery<S: Subscriber>(
+pub async fn next_delivery<S: Subscriber>(
     subscriber: &mut S,
 ) -> Result<Delivery<S::Receipt>, SubscribeError> {
     loop {
@@ -58,13 +48,14 @@ pub(crate) async fn next_delivery<S: Subscriber>(
     }
 }
 
-pub(crate) async fn receive<S: Subscriber>(subscriber: &mut S) -> Delivery<S::Receipt> {
+/// Receives a message, and panics after an error or [`TIMEOUT`].
+pub async fn receive<S: Subscriber>(subscriber: &mut S) -> Delivery<S::Receipt> {
     let received = timeout(TIMEOUT, next_delivery(subscriber)).await;
     received.unwrap().unwrap()
 }
 
 /// The number in a message.
-pub(crate) fn number<R>(delivery: &Delivery<R>) -> usize {
+pub fn number<R>(delivery: &Delivery<R>) -> usize {
     let payload = delivery.message.as_ref().unwrap().payload.to_vec();
     String::from_utf8(payload).unwrap().parse().unwrap()
 }

@@ -1,6 +1,6 @@
 //! The tests that every adapter passes.
 //!
-//! An adapter implements [`Broker`] for its test server, and calls [`suite!`], which emits all tests, so that
+//! An adapter implements [`Broker`] for its test server, and calls [`suite!`](crate::suite!), which emits all tests, so that
 //! it cannot leave one out. The adapter's own tests cover what only its broker has: the format on the wire,
 //! unsafe settings, logins, and the texts of errors.
 
@@ -16,9 +16,10 @@ use crate::outcomes::publish;
 use crate::support::{TIMEOUT, message, receive};
 
 /// Emits the tests of the suite for an implementation of [`Broker`].
+#[macro_export]
 macro_rules! suite {
     ($broker:ty) => {
-        $crate::suite::suite!($broker:
+        $crate::suite!($broker:
             a_message_arrives_as_it_was_sent,
             events_of_other_producers_are_read,
             unreadable_messages_are_delivered_as_such,
@@ -36,10 +37,10 @@ macro_rules! suite {
         }
     )*};
 }
-pub(crate) use suite;
 
 /// One topic, with one subscription, on a test server.
-pub(crate) trait Broker: Sized {
+#[allow(async_fn_in_trait, reason = "no test spawns these futures")]
+pub trait Broker: Sized {
     /// The size of a payload that the server refuses.
     const OVERSIZED: usize;
     /// URLs that can never work. The password in them, if any, is `hush`.
@@ -61,6 +62,7 @@ pub(crate) trait Broker: Sized {
     /// block. If the server stores nothing on disk, the function cuts all connections instead.
     async fn create_failing(topic: &'static str) -> (Self, impl FnMut() + Send + 'static);
 
+    /// A new publisher for the server.
     fn publisher(&self) -> impl Publisher;
 
     /// Another process of the same service. It starts at the first message, and a dead one is replaced as
@@ -76,7 +78,8 @@ pub(crate) trait Broker: Sized {
     fn check_url(url: &str) -> Result<(), String>;
 }
 
-pub(crate) async fn a_message_arrives_as_it_was_sent<B: Broker>() {
+/// Every field, header and byte of a message survives the broker.
+pub async fn a_message_arrives_as_it_was_sent<B: Broker>() {
     let topic = "suite-whole";
     let broker = B::create(topic).await;
     let (publisher, mut subscriber) = (broker.publisher(), broker.subscriber());
@@ -109,7 +112,8 @@ pub(crate) async fn a_message_arrives_as_it_was_sent<B: Broker>() {
     assert_eq!(first_deliveries(3, &mut subscriber).await, sent.map(Ok));
 }
 
-pub(crate) async fn events_of_other_producers_are_read<B: Broker>() {
+/// CloudEvents in binary and in structured mode are read, also if another library has sent them.
+pub async fn events_of_other_producers_are_read<B: Broker>() {
     let broker = B::create("suite-foreign").await;
     let binary = [
         ("ce-specversion", "1.0"),
@@ -143,7 +147,7 @@ pub(crate) async fn events_of_other_producers_are_read<B: Broker>() {
 }
 
 /// A dead letter is stored under the id of the delivery, so two messages with one id would count as one.
-pub(crate) async fn unreadable_messages_are_delivered_as_such<B: Broker>() {
+pub async fn unreadable_messages_are_delivered_as_such<B: Broker>() {
     let topic = "suite-unreadable";
     let broker = B::create(topic).await;
     broker.send_foreign(&[("ce-id", "7")], "half").await;
@@ -169,7 +173,8 @@ pub(crate) async fn unreadable_messages_are_delivered_as_such<B: Broker>() {
     }
 }
 
-pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<B: Broker>() {
+/// The order of a key survives the death of a subscriber.
+pub async fn unacknowledged_messages_are_redelivered_before_later_ones<B: Broker>() {
     let topic = "suite-again";
     let broker = B::create(topic).await;
     let (publisher, subscribe) = (broker.publisher(), || broker.subscriber());
@@ -188,7 +193,8 @@ pub(crate) async fn unacknowledged_messages_are_redelivered_before_later_ones<B:
     guarantees::settle_in_order(3..10, &mut subscribe()).await;
 }
 
-pub(crate) async fn a_dropped_receipt_causes_redelivery<B: Broker>() {
+/// A delivery that is never acknowledged is not lost.
+pub async fn a_dropped_receipt_causes_redelivery<B: Broker>() {
     let topic = "suite-dropped";
     let broker = B::create(topic).await;
     let (sent, mut subscriber) = (message(topic, "a", 7), broker.subscriber());
@@ -202,7 +208,7 @@ pub(crate) async fn a_dropped_receipt_causes_redelivery<B: Broker>() {
 }
 
 /// Publishes as a relay does, which retries a refused message while it sends those of other keys.
-pub(crate) async fn an_oversized_message_blocks_only_its_key<B: Broker>() {
+pub async fn an_oversized_message_blocks_only_its_key<B: Broker>() {
     let topic = "suite-oversized";
     let broker = B::create(topic).await;
     let publisher = broker.publisher();
@@ -223,8 +229,9 @@ pub(crate) async fn an_oversized_message_blocks_only_its_key<B: Broker>() {
     );
 }
 
+/// A URL that can never work fails [`Publisher::check`], and the error does not quote its password.
 #[allow(clippy::unused_async, reason = "the macro awaits every test")]
-pub(crate) async fn a_wrong_url_is_refused_at_the_start<B: Broker>() {
+pub async fn a_wrong_url_is_refused_at_the_start<B: Broker>() {
     assert!(!B::WRONG_URLS.is_empty());
     for url in B::WRONG_URLS {
         let reason = B::check_url(url).expect_err(url);
@@ -232,7 +239,8 @@ pub(crate) async fn a_wrong_url_is_refused_at_the_start<B: Broker>() {
     }
 }
 
-pub(crate) async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_fails<B: Broker>() {
+/// Publishes and receives while the server fails repeatedly.
+pub async fn nothing_confirmed_is_lost_or_out_of_order_when_the_server_fails<B: Broker>() {
     let topic = "suite-failing";
     let (broker, fail) = B::create_failing(topic).await;
     let (publisher, subscriber) = (broker.publisher(), broker.subscriber());

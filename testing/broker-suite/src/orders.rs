@@ -1,21 +1,16 @@
 //! A service that sends orders through its outbox and bills them, on a PostgreSQL server of its own.
 
-use std::time::Duration;
-
-use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{Log, PostgresServer, fresh_folder, wait_until};
 use unanimo_messages::{
     BoxError, Consumer, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector, Publisher,
     Relay, RelayOptions, Subscriber, create_consumer_tables,
 };
 
-use crate::log;
-use crate::support::{TIMEOUT, fresh_folder};
-
 const ORDERS: i64 = 100;
 
-pub(crate) struct Orders {
+/// The service, whose relay runs until it is dropped.
+pub struct Orders {
     _relay: Relay,
     sql: Client,
     server: PostgresServer,
@@ -23,8 +18,8 @@ pub(crate) struct Orders {
 
 impl Orders {
     /// Commits the orders, and starts the relay.
-    pub(crate) async fn send(topic: &str, publisher: impl Publisher) -> Self {
-        log::start();
+    pub async fn send(topic: &str, publisher: impl Publisher) -> Self {
+        Log::of_process();
         let server = PostgresServer::start(&fresh_folder(), &[]).unwrap();
         let url = server.url("postgres");
         let (mut sql, connection) = tokio_postgres::connect(&url, NoTls).await.unwrap();
@@ -53,21 +48,27 @@ impl Orders {
     }
 
     /// Waits until the log has a line with these texts, and checks that no order has left the outbox.
-    pub(crate) async fn assert_waiting(&self, remedy: &[&str]) {
-        until(async || log::lines(remedy) > 0).await;
+    pub async fn assert_waiting(&self, remedy: &[&str]) {
+        Log::of_process().wait_for(remedy).await;
         assert_eq!(self.count("count(*) from unanimo_outbox").await, ORDERS);
     }
 
-    pub(crate) async fn until_confirmed(&self) {
-        until(async || self.count("count(*) from unanimo_outbox").await == 0).await;
+    /// Waits until the broker has confirmed all orders.
+    pub async fn until_confirmed(&self) {
+        wait_until("an empty outbox", async || {
+            self.count("count(*) from unanimo_outbox").await == 0
+        })
+        .await;
     }
 
     /// Consumes the orders, and checks that each takes effect once.
-    pub(crate) async fn assert_billed_once(&self, subscriber: impl Subscriber) {
+    pub async fn assert_billed_once(&self, subscriber: impl Subscriber) {
         let database = PostgresConnector::new(&self.server.url("postgres"), None)
             .await
             .unwrap();
-        let all_billed = until(async || self.count("count(distinct id) from bills").await == ORDERS);
+        let all_billed = wait_until("all bills", async || {
+            self.count("count(distinct id) from bills").await == ORDERS
+        });
         Consumer::new(Inbox::new("billing"), subscriber, database)
             .run_in_transaction(bill, all_billed)
             .await;
@@ -87,13 +88,4 @@ async fn bill(sql: &mut PostgresConnection, message: Message) -> Result<(), BoxE
     sql.execute("insert into bills values ($1)", &[&message.key])
         .await?;
     Ok(())
-}
-
-pub(crate) async fn until(is_reached: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !is_reached().await {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap();
 }

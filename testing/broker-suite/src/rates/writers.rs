@@ -10,8 +10,7 @@ use unanimo_messages::{
     BoxError, Connection as _, Database as _, Event, Outbox, PostgresConnection, PostgresConnector,
 };
 
-use super::quartiles::quartiles;
-use super::{ACCOUNTS, TIMED, TOPIC};
+use super::{ACCOUNTS, TIMED, TOPIC, quartiles};
 
 /// How long one mode runs before the other takes its turn. Short, so that both run under the same disk and
 /// CPU conditions.

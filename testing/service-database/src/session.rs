@@ -10,19 +10,24 @@ use crate::servers::connect_with_retry;
 
 /// A service's database.
 #[derive(Clone)]
-pub(crate) enum Service {
+pub enum Service {
+    /// A database of PostgreSQL.
     Postgres(PostgresConnector),
+    /// A database of MariaDB or MySQL.
     MariaDb(MariaDbConnector),
 }
 
 /// A connection to a [`Service`].
-pub(crate) enum Session {
+pub enum Session {
+    /// A connection to PostgreSQL.
     Postgres(PostgresConnection),
+    /// A connection to MariaDB or MySQL.
     MariaDb(MariaDbConnection),
 }
 
 impl Service {
-    pub(crate) async fn new(url: &str) -> Self {
+    /// The database with this URL, whose scheme selects the driver.
+    pub async fn new(url: &str) -> Self {
         match url.starts_with("postgres") {
             true => Self::Postgres(PostgresConnector::new(url, None).await.unwrap()),
             false => Self::MariaDb(MariaDbConnector::new(url, None, None).unwrap()),
@@ -43,7 +48,7 @@ impl Database for Service {
 
 impl Session {
     /// Runs statements without parameters.
-    pub(crate) async fn run(&mut self, statements: &str) -> Result<(), BoxError> {
+    pub async fn run(&mut self, statements: &str) -> Result<(), BoxError> {
         match self {
             Self::Postgres(connection) => Ok(connection.batch_execute(statements).await?),
             Self::MariaDb(connection) => Ok(connection.query_drop(statements).await?),

@@ -3,22 +3,27 @@
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Mutex;
+use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Bytes, Connection as _, Database as _, Dialect, Message, create_consumer_tables,
 };
 
-use super::session::{Service, Session};
-use crate::servers::{TIMEOUT, url};
+use crate::servers::url;
+use crate::session::{Service, Session};
 
 /// A service's database with the tables of a consumer.
-pub(crate) struct World {
-    pub(crate) url: String,
-    pub(crate) database: Service,
-    pub(crate) dialect: Dialect,
+pub struct World {
+    /// The connection string.
+    pub url: String,
+    /// Opens connections, for the code under test.
+    pub database: Service,
+    /// The kind of server.
+    pub dialect: Dialect,
 }
 
 impl World {
-    pub(crate) async fn new(dialect: Dialect, name: &'static str) -> Self {
+    /// Creates the database `name`, which no other test of this process may use.
+    pub async fn new(dialect: Dialect, name: &'static str) -> Self {
         let url = url(dialect, name).await;
         let (server, _) = url.rsplit_once('/').unwrap();
         let first = match dialect {
@@ -43,7 +48,7 @@ impl World {
     }
 
     /// An existing database, to which this call adds no tables.
-    pub(crate) async fn at(url: String, dialect: Dialect) -> Self {
+    pub async fn at(url: String, dialect: Dialect) -> Self {
         Self {
             database: Service::new(&url).await,
             url,
@@ -52,31 +57,33 @@ impl World {
     }
 
     /// Creates the rows that count the effects of messages with these keys.
-    pub(crate) async fn expect_keys(&self, keys: std::ops::Range<u64>) {
+    pub async fn expect_keys(&self, keys: std::ops::Range<u64>) {
         let rows: Vec<String> = keys.map(|key| format!("({key}, 0, 0, 0)")).collect();
         self.run(&format!("insert into effects values {}", rows.join(", ")))
             .await;
     }
 
     /// One test database on PostgreSQL and one on MariaDB.
-    pub(crate) async fn both(name: &'static str) -> [Self; 2] {
+    pub async fn both(name: &'static str) -> [Self; 2] {
         [
             Self::new(Dialect::Postgres, name).await,
             Self::new(Dialect::MariaDb, name).await,
         ]
     }
 
-    pub(crate) async fn connect(&self) -> Session {
+    /// Opens a connection.
+    pub async fn connect(&self) -> Session {
         self.database.connect().await.unwrap()
     }
 
-    pub(crate) async fn run(&self, statements: &str) {
+    /// Runs statements on a new connection.
+    pub async fn run(&self, statements: &str) {
         self.connect().await.run(statements).await.unwrap();
     }
 
     /// Makes a table forget commits in a crash, or keep the rows of a rollback. Returns the statement that
     /// mends it.
-    pub(crate) async fn make_unsafe(&self, table: &str) -> String {
+    pub async fn make_unsafe(&self, table: &str) -> String {
         let (damage, remedy) = match self.dialect {
             Dialect::Postgres => ("set unlogged", "set logged"),
             Dialect::MariaDb => ("engine = MyISAM", "engine = InnoDB"),
@@ -86,15 +93,15 @@ impl World {
     }
 
     /// The integers of the first row.
-    pub(crate) async fn integers(&self, query: &'static str) -> Vec<i64> {
+    pub async fn integers(&self, query: &'static str) -> Vec<i64> {
         integers(&mut self.connect().await, query).await
     }
 
     /// Waits until a query returns this integer.
-    pub(crate) async fn wait_for(&self, expected: i64, query: &'static str) {
+    pub async fn wait_for(&self, expected: i64, query: &'static str) {
         let session = Mutex::new(self.connect().await);
-        let holds = async || integers(&mut *session.lock().await, query).await == [expected];
-        wait_until(query, holds).await;
+        let is_reached = async || integers(&mut *session.lock().await, query).await == [expected];
+        wait_until(query, is_reached).await;
     }
 }
 
@@ -109,7 +116,7 @@ async fn integers(session: &mut Session, query: &'static str) -> Vec<i64> {
 }
 
 /// Applies the effect of a message: counts it for its key, and records whether it arrived out of order.
-pub(crate) async fn take_effect(session: &mut Session, message: &Message) -> Result<(), BoxError> {
+pub async fn take_effect(session: &mut Session, message: &Message) -> Result<(), BoxError> {
     let (number, key) = (&message.id, &message.key);
     let update = format!(
         "update effects set disorder = disorder + case when last < {number} then 0 else 1 end, handled = handled + 1, last = {number} \
@@ -118,18 +125,8 @@ pub(crate) async fn take_effect(session: &mut Session, message: &Message) -> Res
     session.run(&update).await
 }
 
-pub(crate) async fn wait_until(what: &str, holds: impl AsyncFn() -> bool) {
-    let begun = tokio::time::Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < TIMEOUT, "timed out: {what}");
-        // Backs off, because many conditions query the database at each poll.
-        let pause = (begun.elapsed() / 10).clamp(Duration::from_millis(5), Duration::from_millis(100));
-        tokio::time::sleep(pause).await;
-    }
-}
-
 /// A message with `number` as its id, and with this key.
-pub(crate) fn message(number: u64, key: u64) -> Message {
+pub fn message(number: u64, key: u64) -> Message {
     Message {
         id: number.to_string(),
         source: "shop".to_owned(),
@@ -145,7 +142,7 @@ pub(crate) fn message(number: u64, key: u64) -> Message {
 }
 
 /// A message whose id is a UUID with a time, this many days ago.
-pub(crate) fn dated_message(number: u64, key: u64, days: u32) -> Message {
+pub fn dated_message(number: u64, key: u64, days: u32) -> Message {
     let time = SystemTime::now() - days * Duration::from_secs(24 * 60 * 60);
     let milliseconds = time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
     Message {
