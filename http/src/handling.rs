@@ -1,5 +1,15 @@
 //! Handles a request: claims its key, calls the handler, and commits the handler's changes together with its
 //! response.
+//!
+//! Duplicates of a request may arrive at the same time, at this process or at another one, and only one of
+//! them may run the handler. Within the process they wait for each other in memory (`request_locks`), which
+//! costs no connection. The first one then *claims* the key in the database (`store`). The claim either finds
+//! a stored response, which is replayed, or finds the key locked by another process, and is retried with
+//! backoff, or locks the key in a new SQL transaction, which the handler gets.
+//!
+//! The handler's status decides whether its changes are committed, and whether its response is stored. A
+//! failed commit may have succeeded nevertheless, so the layer then looks for the key's response before it
+//! asks the client to retry.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;

@@ -83,7 +83,8 @@ impl Health {
     }
 
     fn record(&self, code: Code, reason: &str) {
-        // The rest has durations and counts, with which each attempt would be logged as a new cause.
+        // The rest of the text has durations and counts, with which each attempt would be logged as a new
+        // cause.
         let reason = reason.split(" (after ").next().unwrap_or_default();
         let (servers, mut cause) = (
             &self.servers,

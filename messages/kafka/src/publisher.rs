@@ -23,12 +23,13 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 const PRODUCER: [(&str, &str); 6] = [
     ("acks", "all"),
-    // The hash of Java's producers. librdkafka's default is another one.
+    // Partitions by the same hash as Java's producers, which is not librdkafka's default.
     ("partitioner", "murmur2"),
     // A relay sends the next message of a key after the confirmation of the previous one, so waiting for a
     // batch would only add latency.
     ("linger.ms", "0"),
-    // The topic's limit decides. Brokers close the connection at a request of 100 MiB.
+    // High enough that the topic's own limit decides which messages are too large. Brokers close the
+    // connection at a request of 100 MiB.
     ("message.max.bytes", "100000000"),
     // 2 GiB are enough for the 256 messages that a relay sends at once.
     ("queue.buffering.max.kbytes", "2097152"),

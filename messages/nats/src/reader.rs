@@ -1,5 +1,13 @@
 //! The task of a subscription: reads the stream in order, and extends the deadlines of unacknowledged
 //! messages.
+//!
+//! Two processes that read one consumer would handle its messages out of order. So the consumer allows a
+//! single pull request at a time, and the process that has it is the reader. Its *lease* lasts for as long as
+//! it renews the request in time, and the other processes stand by.
+//!
+//! A new reader may receive later messages before the server redelivers those that its predecessor has left
+//! unacknowledged. So it buffers what arrives, and delivers it in the order of the stream once it has as many
+//! messages as the server counts as unacknowledged.
 
 use std::collections::BTreeMap;
 use std::mem::replace;

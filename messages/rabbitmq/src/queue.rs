@@ -27,7 +27,7 @@ const SINGLE_CONSUMER: &str = "x-single-active-consumer";
 const OVERFLOW: &str = "x-overflow";
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
-/// More than a queue has settings.
+/// Bounds the declarations of one check. Each adopts one setting, and no queue has this many.
 const MAX_DIFFERENCES: usize = 32;
 
 /// A queue that has passed the check.
