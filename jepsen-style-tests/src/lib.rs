@@ -5,6 +5,9 @@
 //! processes' files and answers ([`evidence`]), runs the checkers ([`checker`]), and writes a report
 //! ([`report`]).
 //!
+//! Apart from that, [`runbook`] follows the operators' manual while the banks of `examples/bank-transfer` are
+//! under load.
+//!
 //! # What a verdict means
 //!
 //! *Valid*: every checker had complete evidence and found no violation. *Invalid*: a checker found a
@@ -32,6 +35,7 @@ pub mod network;
 pub mod random;
 pub mod report;
 pub mod run;
+pub mod runbook;
 pub mod simulated_mutants;
 pub mod soak;
 pub mod store;

@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use bank_transfer::arguments::BankArguments;
+use bank_transfer::command::serve_bank;
 use clap::{Args, Parser, Subcommand};
 use jepsen_style_tests::checker::Verdict;
 use jepsen_style_tests::cluster::CLUSTER;
@@ -14,7 +16,7 @@ use jepsen_style_tests::report::{StoredRun, Summary};
 use jepsen_style_tests::run::run;
 use jepsen_style_tests::simulated_mutants::{self, SimulatedMutants};
 use jepsen_style_tests::store::StoreConfig;
-use jepsen_style_tests::{full_stack, messages, store, workload};
+use jepsen_style_tests::{full_stack, messages, runbook, store, workload};
 use unanimo_coordinator::{LOG_FILTER, LogFormat, LogOutput, log_to};
 use unanimo_core::error_chain;
 use unanimo_simulation::SimulateArguments;
@@ -52,6 +54,9 @@ enum Command {
     /// Send messages between services while every server and process involved is killed in turn, and compare
     /// their effects with the messages.
     Messages(messages::Arguments),
+    /// Follow the operators' manual on real processes under load, from one version to another, and audit the
+    /// transfers: see .ci/runbook.
+    Runbook(runbook::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
     /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build
@@ -68,6 +73,9 @@ enum Command {
     /// Run a participant.
     #[command(hide = true)]
     Participant(StoreArguments),
+    /// Run a bank of `examples/bank-transfer`, for the drills.
+    #[command(hide = true)]
+    Bank(BankArguments),
     /// Run a relay, a consumer or another process of `messages`.
     #[command(hide = true)]
     MessageProcess(messages::ProcessArguments),
@@ -205,6 +213,7 @@ async fn main() -> ExitCode {
         Command::Check { folder, json } => check(&folder, json),
         Command::Soak(arguments) => soak(arguments).await,
         Command::Messages(arguments) => send_messages(&arguments).await,
+        Command::Runbook(arguments) => runbook::run(arguments).await,
         Command::List => list(),
         Command::Mutants(arguments) if arguments.by == TestLayer::Simulate => arguments.in_simulation(),
         Command::Mutants(arguments) => test_mutants(arguments).await,
@@ -214,6 +223,7 @@ async fn main() -> ExitCode {
         Command::Simulate(simulation) => simulation.protocol.run(),
         Command::Coordinator { config } => coordinator(config).await,
         Command::Participant(arguments) => participant(arguments).await,
+        Command::Bank(arguments) => serve_bank(arguments).await.map(|()| ExitCode::SUCCESS),
         Command::MessageProcess(arguments) => message_process(&arguments).await,
     };
     result.unwrap_or_else(|error| {

@@ -1,12 +1,10 @@
-//! The banks and their accounts.
+//! The names of the banks and their accounts, and amounts of money.
 
 use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
 use unanimo_core::ParticipantId;
-
-use crate::Cents;
 
 /// One of the two banks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -71,11 +69,8 @@ impl AccountId {
     /// # Panics
     ///
     /// If the number has more than six digits.
-    pub fn new(bank: BankName, number: u32) -> Self {
-        assert!(
-            number < Self::NUMBERS,
-            "an account number has six digits: {number}"
-        );
+    pub const fn new(bank: BankName, number: u32) -> Self {
+        assert!(number < Self::NUMBERS, "an account number has six digits");
         Self { bank, number }
     }
 
@@ -116,20 +111,53 @@ impl FromStr for AccountId {
     }
 }
 
+/// An amount of money in cents, at most [`Cents::MAX`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Cents(u64);
+
+impl Cents {
+    /// Zero.
+    pub const ZERO: Self = Self(0);
+    /// The largest amount and the largest balance. It fits into a signed 64-bit integer, for languages
+    /// without unsigned ones.
+    pub const MAX: Self = Self(i64::MAX as u64);
+
+    /// The amount of this many cents, or None above [`Cents::MAX`].
+    pub const fn new(cents: u64) -> Option<Self> {
+        if cents <= Self::MAX.0 {
+            Some(Self(cents))
+        } else {
+            None
+        }
+    }
+
+    /// The number of cents.
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    /// The sum, or None above [`Cents::MAX`].
+    pub fn checked_add(self, other: Self) -> Option<Self> {
+        self.0.checked_add(other.0).and_then(Self::new)
+    }
+
+    /// The difference, or None below zero.
+    pub fn checked_sub(self, other: Self) -> Option<Self> {
+        self.0.checked_sub(other.0).map(Self)
+    }
+}
+
+impl fmt::Display for Cents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{:02}", self.0 / 100, self.0 % 100)
+    }
+}
+
 /// How many accounts each bank opens: `north-000000` to `north-000999`, and the same in the south.
 pub const ACCOUNTS_PER_BANK: u32 = 1000;
 
-/// The hot account: 8% of the sample's transfers debit or credit it.
-pub const HOT_ACCOUNT: AccountId = AccountId {
-    bank: BankName::South,
-    number: 0,
-};
-
 /// The opening balance of every account. Low enough that some accounts run out of money in a long sample.
-const OPENING_BALANCE: Cents = match Cents::new(100_000) {
-    Some(balance) => balance,
-    None => unreachable!(),
-};
+const OPENING_BALANCE: Cents = Cents(100_000);
 
 /// The accounts that a bank opens, with their balances, sorted by name.
 pub fn opening_balances(bank: BankName) -> impl Iterator<Item = (AccountId, Cents)> {
@@ -184,6 +212,15 @@ mod tests {
             .collect();
         accounts.sort();
         assert!(accounts.is_sorted_by_key(AccountId::to_string));
-        assert!(accounts.contains(&HOT_ACCOUNT));
+        assert!(accounts.contains(&AccountId::new(BankName::South, 0)));
+    }
+
+    #[test]
+    fn sums_and_differences_stay_in_range() {
+        let one = Cents(1);
+        assert_eq!(Cents::MAX.checked_add(one), None);
+        assert_eq!(Cents::MAX.checked_add(Cents::ZERO), Some(Cents::MAX));
+        assert_eq!(Cents::ZERO.checked_sub(one), None);
+        assert_eq!(Cents::MAX.checked_sub(Cents::MAX), Some(Cents::ZERO));
     }
 }

@@ -1,68 +1,60 @@
-//! Transfers between two banks, each applied at both or at neither, while processes are killed.
+//! Two banks, and transfers between them that happen at both or at neither.
 //!
-//! One command starts three coordinators and two banks as separate processes, runs transfers from a CSV file,
-//! kills the leader and a bank under load, and audits the result: see the README beside this crate.
+//! This is the code that a service team and an application write when they use Unanimo. Read it in this
+//! order:
 //!
-//! # What to copy
+//! 1. [`transfer`] is the application. It submits a debit and a credit as one transaction.
+//! 2. [`bank`] is a participant: a [`ResourceManager`](unanimo_participant::ResourceManager) over its own
+//!    accounts.
+//! 3. [`holds`] is how a bank keeps its promise between its vote and the decision.
+//! 4. [`audit`] checks afterwards that each transfer happened exactly once or not at all.
+//! 5. [`audit_locks`] is an extra: a transaction that reads both banks while transfers run.
 //!
-//! [`Bank`] is the part that a service team writes: a
-//! [`ResourceManager`](unanimo_participant::ResourceManager) over its own accounts, with holds for transfers
-//! and locks for audits. [`bank_process`] serves it together with the participant library. [`load`] is the
-//! application's part: it submits a transaction and gets a definite outcome.
+//! The crate starts no process and injects no fault. `cargo run -p bank-transfer` does both with this code;
+//! that program is in `testing/bank-rig`.
 //!
-//! # The steps of a run
+//! # A bank's process
 //!
-//! [`run`](run()) shows the sequence. [`input`] and [`generate`](mod@generate) provide transfers, [`cluster`]
-//! runs the processes, [`faults`] kills them on a [`schedule`] or [`tls_change`] changes their TLS setup,
-//! [`observer`] polls their status, [`load`] submits transfers, [`alerts`] checks that no alert fires,
-//! [`auditor`] audits during the run and [`audit`](mod@audit) after it, and [`report`] prints the result.
-//! [`follow_runbook`] runs the same load and audit while it follows the operators' manual.
+//! ```no_run
+//! use reference_bank::bank::Bank;
+//! use reference_bank::{BankName, opening_balances};
+//! use unanimo_participant::{Participant, ParticipantOptions};
+//!
+//! # async fn serve() -> Result<(), Box<dyn std::error::Error>> {
+//! let bank = Bank::open(BankName::North, "north/accounts".as_ref())?;
+//! if bank.totals()?.accounts == 0 {
+//!     bank.load(&Vec::from_iter(opening_balances(BankName::North))).await?;
+//! }
+//!
+//! let (name, address) = (bank.name().participant(), "127.0.0.1:7501");
+//! let listener = tokio::net::TcpListener::bind(address).await?;
+//! let options = ParticipantOptions::new("demo".parse()?, name, address, ["127.0.0.1:7401"], "north/journal");
+//! // Returns once the bank has restored the holds of all transactions that it prepared before a crash.
+//! let participant = Participant::start(options, bank).await?;
+//! participant.serve(listener, std::future::pending()).await?;
+//! # Ok(())
+//! # }
+//! ```
 
-pub mod database;
-pub mod operation;
-pub mod report;
+pub mod audit;
+pub mod audit_locks;
+pub mod bank;
+pub mod holds;
+pub mod transfer;
 
 mod account;
-mod amount;
-mod arguments;
-mod banks;
-mod checks;
-mod command;
-mod harness;
-mod plural;
-mod run;
-mod runbook;
-mod table;
-mod workload;
+mod books;
+mod operation;
 
-pub use account::{ACCOUNTS_PER_BANK, AccountError, AccountId, BankName, HOT_ACCOUNT, opening_balances};
-pub use amount::{AmountError, Cents};
-pub use banks::bank::Bank;
-pub use banks::bank_error::BankError;
-pub use banks::bank_files::{BankFiles, BankFilesError};
-pub use banks::bank_process;
-pub use banks::bank_request::{BankRequest, Redo};
-pub use banks::books::{MAX_PAGE, Totals};
-pub use banks::decision_log::DecisionLog;
-pub use banks::holds::Refusal;
-pub use banks::service::BankService;
-pub use checks::audit;
-pub use checks::evidence::{EvidenceError, collect as collect_evidence};
-pub use checks::in_doubt::InDoubtSummary;
-pub use command::command;
-pub use harness::{alerts, cluster, faults, observer, schedule, tls_change};
-pub use operation::Operation;
-pub use run::{Options, Problem, RunError, run};
-pub use runbook::{RunbookOptions, follow_runbook};
-pub use workload::application::Application;
-pub use workload::input::Transfer;
-pub use workload::{auditor, distribution, generate, input, load, progress};
+pub use account::{ACCOUNTS_PER_BANK, AccountError, AccountId, BankName, Cents, opening_balances};
+pub use books::{BankError, MAX_PAGE, Totals};
+pub use operation::{BankRequest, MalformedOperation, Operation, Redo};
 
 /// The messages and the service of `proto/bank.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod wire {
     tonic::include_proto!("bank.v1");
-}
 
-/// The encoded descriptor of `bank.proto`, for gRPC reflection.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/bank.descriptors.bin"));
+    /// The encoded descriptor of the file, for gRPC reflection.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/bank.descriptors.bin"));
+}

@@ -1,11 +1,16 @@
-//! A bank's operation in a transaction, and its encoding.
+//! What a transaction asks of a bank, and the encoding in `proto/bank.proto`.
+//!
+//! To Unanimo an operation and a redo are bytes. The application encodes a [`BankRequest`] for each bank; a
+//! bank that votes Yes answers with a [`Redo`], which the participant library stores and hands back at the
+//! commit.
 
 use bytes::Bytes;
 use prost::Message as _;
 use thiserror::Error;
-use unanimo_core::{Operation as BranchOperation, ParticipantId};
+use unanimo_core::Timestamp;
 
-use crate::{AccountId, BankName, Cents, wire};
+use crate::wire::operation::Operation as Kind;
+use crate::{AccountId, Cents, wire};
 
 /// One bank's part of a transfer. The same encoding serves as the branch's operation, its redo, and the
 /// ledger entry.
@@ -36,6 +41,38 @@ pub enum Operation {
     },
 }
 
+/// The operation of a branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BankRequest {
+    /// Moves money.
+    Move(Operation),
+    /// Checks that a balance suffices. The branch is read-only: it holds nothing after its vote, so the
+    /// balance may change before the decision.
+    Check {
+        /// The account to check.
+        account: AccountId,
+        /// The required balance.
+        at_least: Cents,
+    },
+    /// Reads the sum of all accounts, and blocks transfers until the decision.
+    Audit {
+        /// Transfers that started at this time or later wait for the audit.
+        cut: Timestamp,
+    },
+}
+
+/// The redo of a prepared branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Redo {
+    /// Moves money.
+    Move(Operation),
+    /// Records the sum that the audit has read.
+    Audited {
+        /// The sum of all accounts.
+        total: u64,
+    },
+}
+
 /// The bytes do not encode an operation. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("malformed operation: {problem}")]
@@ -44,36 +81,11 @@ pub struct MalformedOperation {
 }
 
 impl MalformedOperation {
-    pub(crate) fn new(problem: impl Into<String>) -> Self {
+    fn new(problem: impl Into<String>) -> Self {
         Self {
             problem: problem.into(),
         }
     }
-}
-
-/// The branches of a transfer: one for each bank involved.
-pub fn branches(from: AccountId, to: AccountId, amount: Cents) -> Vec<(ParticipantId, BranchOperation)> {
-    operations(from, to, amount)
-        .into_iter()
-        .map(|(bank, operation)| (bank.participant(), BranchOperation::new(operation.encode())))
-        .collect()
-}
-
-/// The operations of a transfer, by bank.
-pub fn operations(from: AccountId, to: AccountId, amount: Cents) -> Vec<(BankName, Operation)> {
-    if from.bank() == to.bank() {
-        return vec![(from.bank(), Operation::Transfer { from, to, amount })];
-    }
-    vec![
-        (
-            from.bank(),
-            Operation::Debit {
-                account: from,
-                amount,
-            },
-        ),
-        (to.bank(), Operation::Credit { account: to, amount }),
-    ]
 }
 
 impl Operation {
@@ -116,14 +128,11 @@ impl Operation {
 
     /// Decodes an operation.
     pub fn decode(bytes: &[u8]) -> Result<Self, MalformedOperation> {
-        let message =
-            wire::Operation::decode(bytes).map_err(|error| MalformedOperation::new(error.to_string()))?;
-        Self::from_wire(&message)
+        Self::from_wire(&decode(bytes)?)
     }
 
     /// Converts the operation to its message.
     pub fn to_wire(self) -> wire::Operation {
-        use wire::operation::Operation as Kind;
         let operation = match self {
             Self::Debit { account, amount } => Kind::Debit(wire::Debit {
                 account: account.to_string(),
@@ -146,7 +155,6 @@ impl Operation {
 
     /// Converts a message to its operation.
     pub fn from_wire(message: &wire::Operation) -> Result<Self, MalformedOperation> {
-        use wire::operation::Operation as Kind;
         match &message.operation {
             Some(Kind::Debit(debit)) => Ok(Self::Debit {
                 account: account(&debit.account)?,
@@ -182,13 +190,78 @@ impl Operation {
     }
 }
 
-pub(crate) fn account(text: &str) -> Result<AccountId, MalformedOperation> {
+impl BankRequest {
+    /// Encodes the operation.
+    pub fn encode(&self) -> Bytes {
+        let kind = match *self {
+            Self::Move(operation) => return operation.encode(),
+            Self::Check { account, at_least } => Kind::Check(wire::Check {
+                account: account.to_string(),
+                at_least_cents: at_least.get(),
+            }),
+            Self::Audit { cut } => Kind::Audit(wire::Audit {
+                cut_unix_ms: cut.unix_ms(),
+            }),
+        };
+        encode(kind)
+    }
+
+    /// Decodes the output of [`encode`](Self::encode).
+    pub fn decode(bytes: &[u8]) -> Result<Self, MalformedOperation> {
+        let message = decode(bytes)?;
+        match message.operation {
+            Some(Kind::Check(check)) => Ok(Self::Check {
+                account: account(&check.account)?,
+                at_least: amount(check.at_least_cents)?,
+            }),
+            Some(Kind::Audit(audit)) => Ok(Self::Audit {
+                cut: Timestamp::from_unix_ms(audit.cut_unix_ms),
+            }),
+            _ => Operation::from_wire(&message).map(Self::Move),
+        }
+    }
+}
+
+impl Redo {
+    /// Encodes the redo.
+    pub fn encode(&self) -> Bytes {
+        match *self {
+            Self::Move(operation) => operation.encode(),
+            Self::Audited { total } => encode(Kind::Audited(wire::Audited { total_cents: total })),
+        }
+    }
+
+    /// Decodes the output of [`encode`](Self::encode).
+    pub fn decode(bytes: &[u8]) -> Result<Self, MalformedOperation> {
+        let message = decode(bytes)?;
+        match message.operation {
+            Some(Kind::Audited(audited)) => Ok(Self::Audited {
+                total: audited.total_cents,
+            }),
+            _ => Operation::from_wire(&message).map(Self::Move),
+        }
+    }
+}
+
+fn encode(kind: Kind) -> Bytes {
+    wire::Operation {
+        operation: Some(kind),
+    }
+    .encode_to_vec()
+    .into()
+}
+
+fn decode(bytes: &[u8]) -> Result<wire::Operation, MalformedOperation> {
+    wire::Operation::decode(bytes).map_err(|error| MalformedOperation::new(error.to_string()))
+}
+
+fn account(text: &str) -> Result<AccountId, MalformedOperation> {
     let shortened: String = text.chars().take(40).collect();
     text.parse()
         .map_err(|error| MalformedOperation::new(format!("account {shortened:?} {error}")))
 }
 
-pub(crate) fn amount(cents: u64) -> Result<Cents, MalformedOperation> {
+fn amount(cents: u64) -> Result<Cents, MalformedOperation> {
     match Cents::new(cents) {
         Some(Cents::ZERO) => Err(MalformedOperation::new("the amount is zero")),
         Some(amount) => Ok(amount),
@@ -201,6 +274,8 @@ pub(crate) fn amount(cents: u64) -> Result<Cents, MalformedOperation> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::BankName;
+    use crate::transfer::operations;
 
     fn id(text: &str) -> AccountId {
         text.parse().unwrap()
@@ -237,7 +312,6 @@ mod tests {
 
     #[test]
     fn malformed_bytes_are_refused_with_the_reason() {
-        use wire::operation::Operation as Kind;
         let debit = |account: &str, amount_cents| {
             Some(Kind::Debit(wire::Debit {
                 account: account.to_owned(),
@@ -266,5 +340,37 @@ mod tests {
             assert!(error.contains(says), "{error}");
         }
         assert!(Operation::decode(&[0xff; 7]).is_err());
+    }
+
+    #[test]
+    fn operations_decode_as_they_were_encoded() {
+        let (account, cents) = ("north-000001".parse().unwrap(), Cents::new(5).unwrap());
+        let debit = Operation::Debit {
+            account,
+            amount: cents,
+        };
+        let check = BankRequest::Check {
+            account,
+            at_least: cents,
+        };
+        let cut = Timestamp::from_unix_ms(1_234);
+        for asked in [BankRequest::Move(debit), check, BankRequest::Audit { cut }] {
+            assert_eq!(BankRequest::decode(&asked.encode()), Ok(asked));
+        }
+        for promised in [Redo::Move(debit), Redo::Audited { total: 7 }] {
+            assert_eq!(Redo::decode(&promised.encode()), Ok(promised));
+        }
+    }
+
+    #[test]
+    fn operations_and_redos_do_not_decode_as_each_other() {
+        let audited = Redo::Audited { total: 7 }.encode();
+        let error = BankRequest::decode(&audited).unwrap_err().to_string();
+        assert!(error.contains("moves no money"), "{error}");
+        let audit = BankRequest::Audit {
+            cut: Timestamp::from_unix_ms(1),
+        };
+        assert!(Redo::decode(&audit.encode()).is_err());
+        assert!(Operation::decode(&audit.encode()).is_err());
     }
 }

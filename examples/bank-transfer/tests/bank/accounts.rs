@@ -1,8 +1,8 @@
 //! The bank as a resource manager: prepare, commit, abort and recovery.
 
-use bank_transfer::{AccountId, BankError, Cents, Operation};
 use bytes::Bytes;
 use futures::FutureExt as _;
+use reference_bank::{AccountId, BankError, Cents, Operation};
 use unanimo_participant::{ResourceError, ResourceManager};
 use unanimo_table::CheckpointStep;
 

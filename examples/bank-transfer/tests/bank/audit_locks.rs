@@ -3,8 +3,9 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use bank_transfer::{Bank, BankRequest, Cents, Redo};
 use futures::FutureExt as _;
+use reference_bank::bank::Bank;
+use reference_bank::{BankRequest, Cents, Redo};
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
 use unanimo_participant::{LockHolder, Preparation, ResourceError, ResourceManager};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bank_transfer::{Cents, Operation};
 use futures::FutureExt as _;
 use proptest::prelude::*;
+use reference_bank::{Cents, Operation};
 use unanimo_core::TransactionId;
 
 use crate::world::{ACCOUNTS, CommitFuture, World, credit, debit, id, transfer, tx};

@@ -1,7 +1,8 @@
 //! The testkit's checks of a resource manager, with duplicate calls and with a crash at each write.
 
-use bank_transfer::{AccountId, Bank, BankName, BankRequest, Cents, Operation};
 use bytes::Bytes;
+use reference_bank::bank::Bank;
+use reference_bank::{AccountId, BankName, BankRequest, Cents, Operation};
 use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
 struct NorthBank;

@@ -1,0 +1,183 @@
+//! Reads transfers from a CSV file, as people and spreadsheets write them.
+//!
+//! The whole file is validated before any process starts. A file with a bad row is refused, with the first
+//! bad rows listed, so that no file runs partially.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use encoding_rs::WINDOWS_1252;
+use reference_bank::AccountId;
+use reference_bank::transfer::Transfer;
+
+pub use self::amount::AmountError;
+use self::amount::parse_amount;
+use self::error::MAX_BAD_ROWS_SHOWN;
+pub use self::error::{BadRow, InputError, RowProblem};
+use self::layout::Layout;
+use self::lines::Lines;
+
+mod amount;
+mod error;
+mod layout;
+mod lines;
+
+/// The required columns.
+pub const HEADER: [&str; 4] = ["from", "to", "amount", "key"];
+
+/// Maximum rows in a file: all are kept in memory, with their outcomes, until the audit.
+pub const MAX_ROWS: usize = 1_000_000;
+
+/// The longest key, in bytes.
+const MAX_KEY_BYTES: usize = 64;
+
+/// The longest line, in bytes: many times what a transfer needs.
+const MAX_LINE_BYTES: usize = 64 * 1024;
+
+/// Reads the transfers of a file.
+pub fn read_file(path: &Path) -> Result<Vec<Transfer>, InputError> {
+    let file = path.display().to_string();
+    match File::open(path) {
+        Ok(opened) => read(opened, file),
+        Err(source) => Err(InputError::Unreadable { file, source }),
+    }
+}
+
+/// Reads transfers. `file` names the input in errors.
+pub fn read(input: impl Read, file: impl Into<String>) -> Result<Vec<Transfer>, InputError> {
+    let mut lines = Lines::new(input, file.into())?;
+    let mut checker = Checker::default();
+    if let Some(layout) = Layout::read(&mut lines)? {
+        while let Some((row, line)) = lines.next_row()? {
+            if layout.is_blank(line) {
+                continue;
+            }
+            if checker.rows == MAX_ROWS {
+                let file = lines.file;
+                return Err(InputError::TooManyRows { file, row });
+            }
+            let transfer = layout
+                .fields(line)
+                .and_then(|fields| parse(row, layout.values(&fields)));
+            checker.check(row, transfer);
+        }
+    }
+    checker.finish(lines.file)
+}
+
+/// Validates rows one by one, and continues after a bad one in order to count all bad rows.
+#[derive(Default)]
+struct Checker {
+    rows: usize,
+    transfers: Vec<Transfer>,
+    keys: HashMap<String, u64>,
+    bad: Vec<BadRow>,
+    bad_count: usize,
+}
+
+impl Checker {
+    fn check(&mut self, row: u64, parsed: Result<Transfer, RowProblem>) {
+        self.rows += 1;
+        let transfer = parsed.and_then(|transfer| match self.keys.entry(transfer.key.clone()) {
+            Entry::Vacant(entry) => {
+                entry.insert(row);
+                Ok(transfer)
+            }
+            Entry::Occupied(entry) => Err(RowProblem::RepeatedKey {
+                value: entry.key().clone(),
+                first: *entry.get(),
+            }),
+        });
+        match transfer {
+            // After a bad row only further errors matter: the file is refused.
+            Ok(transfer) if self.bad_count == 0 => self.transfers.push(transfer),
+            Ok(_) => {}
+            Err(problem) => {
+                self.bad_count += 1;
+                if self.bad.len() < MAX_BAD_ROWS_SHOWN {
+                    self.bad.push(BadRow { row, problem });
+                }
+            }
+        }
+    }
+
+    fn finish(self, file: String) -> Result<Vec<Transfer>, InputError> {
+        if self.bad_count > 0 {
+            return Err(InputError::BadRows {
+                file,
+                count: self.bad_count,
+                bad: self.bad,
+            });
+        }
+        if self.transfers.is_empty() {
+            return Err(InputError::NoTransfers { file });
+        }
+        Ok(self.transfers)
+    }
+}
+
+/// Parses the values of a row, in the order of [`HEADER`].
+fn parse(row: u64, values: [&[u8]; HEADER.len()]) -> Result<Transfer, RowProblem> {
+    let text = |column: usize| {
+        let value = values[column];
+        str::from_utf8(value)
+            .map(str::trim)
+            .map_err(|_| RowProblem::NotUtf8 {
+                column: HEADER[column],
+                value: shortened(value),
+            })
+    };
+    let account = |column: usize| {
+        let value = text(column)?;
+        value.parse::<AccountId>().map_err(|problem| RowProblem::Account {
+            column: HEADER[column],
+            value: shortened(value.as_bytes()),
+            problem,
+        })
+    };
+    let (from, to) = (account(0)?, account(1)?);
+    if from == to {
+        return Err(RowProblem::SameAccount {
+            value: to.to_string(),
+        });
+    }
+    let amount = match text(2) {
+        Ok(value) => parse_amount(value).map_err(|problem| RowProblem::Amount {
+            value: shortened(value.as_bytes()),
+            problem,
+        })?,
+        // The amount may have a no-break space between thousands. That is the same byte in all single-byte
+        // Windows code pages, so decoding as Windows-1252 covers them all.
+        Err(not_utf8) => {
+            let (value, _) = WINDOWS_1252.decode_without_bom_handling(values[2]);
+            parse_amount(value.trim()).map_err(|_| not_utf8)?
+        }
+    };
+    let key = text(3)?;
+    if key.is_empty() || key.len() > MAX_KEY_BYTES || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(RowProblem::Key {
+            value: shortened(key.as_bytes()),
+        });
+    }
+    Ok(Transfer {
+        row,
+        from,
+        to,
+        amount,
+        key: key.to_owned(),
+    })
+}
+
+/// Shortens a value for an error message: it may have thousands of characters.
+fn shortened(value: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&value[..value.len().min(300)]);
+    let kept: String = text.chars().take(60).collect();
+    if kept.len() < value.len() && kept.len() < text.len() {
+        format!("{kept}…")
+    } else {
+        kept
+    }
+}
