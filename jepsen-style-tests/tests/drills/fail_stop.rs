@@ -1,13 +1,14 @@
 //! Fail stop (R10) at a participant: when its disk fails, a bank stops voting and exits. After a restart, its
 //! prepared and committed transactions are intact.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bank_transfer::cluster::{CLUSTER, Cluster, Programs, Role};
+use bank_transfer::cluster::{BankCluster, CLUSTER, Programs, Role};
 use reference_bank::transfer::branches;
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::{AccountId, BankName, Cents, wire};
 use unanimo_client::{Client, Decision, TransactionId};
+use unanimo_harness::eventually;
 
 use crate::PROGRAM;
 use crate::disk_faults::FailingCalls;
@@ -29,7 +30,7 @@ async fn a_bank_exits_after_a_failed_write_and_recovers() {
 async fn a_bank_exits_and_recovers(call: &str) {
     let folder = tempfile::tempdir().unwrap();
     let programs = Programs::only(PROGRAM.into());
-    let mut cluster = Cluster::start(&programs, folder.path()).unwrap();
+    let mut cluster = BankCluster::start(&programs, folder.path()).unwrap();
     open_accounts(BankName::ALL.map(|name| address(&cluster, Role::Bank(name)))).await;
     let nodes = cluster.addresses().coordinators();
     let client = Client::connect(CLUSTER.parse().unwrap(), nodes).unwrap();
@@ -39,11 +40,7 @@ async fn a_bank_exits_and_recovers(call: &str) {
         "{before:?}"
     );
 
-    let failing = FailingCalls::of(
-        cluster.process(FAILING).unwrap(),
-        call,
-        folder.path().join("strace"),
-    );
+    let failing = FailingCalls::of(cluster.id(FAILING).unwrap(), call, folder.path().join("strace"));
     let (ended, during) = tokio::join!(
         eventually("the bank's exit", async || cluster.check().err()),
         transfers(&client, 20),
@@ -125,7 +122,7 @@ pub(crate) async fn open_accounts(banks: [&str; 2]) {
     }
 }
 
-fn address(cluster: &Cluster, role: Role) -> &str {
+fn address(cluster: &BankCluster, role: Role) -> &str {
     cluster.addresses().of(role)
 }
 
@@ -135,15 +132,4 @@ async fn bank(address: &str) -> BankClient<tonic::transport::Channel> {
         BankClient::connect(address.clone()).await.ok()
     })
     .await
-}
-
-pub(crate) async fn eventually<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(value) = poll().await {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
 }

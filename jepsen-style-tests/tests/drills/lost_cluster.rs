@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_client::{Client, ClusterIdentity, Decision, IdempotencyKey, SubmitError, TransactionId};
 use unanimo_coordinator::{Config, Operator, RunError};
-use unanimo_harness::PortBlock;
+use unanimo_harness::{PortBlock, wait_until};
 use unanimo_participant::{Participant, ParticipantOptions, ServeError, StartError, StopReason};
 use unanimo_proto::ErrorReason;
 use unanimo_table::{Checkpointer, MemoryTable, TableError};
@@ -143,11 +143,7 @@ async fn pay(client: &Client, invoice: &str) -> Result<(TransactionId, Decision)
 /// Waits until the bank has made this many payments: the initiator gets its outcome before the participant
 /// gets the decision.
 async fn until_paid(bank: &Bank, times: u64) {
-    let deadline = Instant::now() + TIMEOUT;
-    while payments(bank) < times {
-        assert!(Instant::now() < deadline, "timed out waiting for payment {times}");
-        sleep(Duration::from_millis(5)).await;
-    }
+    wait_until(&format!("payment {times}"), async || payments(bank) >= times).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

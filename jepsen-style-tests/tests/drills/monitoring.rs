@@ -13,12 +13,13 @@ use serde_json::Value;
 use tokio::time::sleep;
 use unanimo_client::Client;
 use unanimo_harness::{
-    NodeConfig, PortBlock, Processes, Program, PrometheusServer, coordinator_arguments, participant_arguments,
+    NodeConfig, PortBlock, Processes, Program, PrometheusServer, coordinator_arguments, eventually,
+    participant_arguments,
 };
 
 use crate::PROGRAM;
 use crate::disk_faults::SmallDisk;
-use crate::fail_stop::{eventually, open_accounts, transfers};
+use crate::fail_stop::{open_accounts, transfers};
 
 const RULES: &str = include_str!("../../../deploy/monitoring/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../deploy/monitoring/dashboard.json");

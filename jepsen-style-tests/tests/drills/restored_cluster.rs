@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bank_transfer::cluster::observer::Observer;
-use bank_transfer::cluster::{CLUSTER, Cluster, NODES, Role};
+use bank_transfer::cluster::{BankCluster, CLUSTER, NODES, Role};
 use bank_transfer::workload::generate::generate;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, branches};
@@ -71,7 +71,7 @@ async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
 }
 
 /// Writes a backup once both banks have registered.
-async fn back_up(cluster: &mut Cluster, observer: &Observer, folder: &Path) -> PathBuf {
+async fn back_up(cluster: &mut BankCluster, observer: &Observer, folder: &Path) -> PathBuf {
     let (addresses, file) = (cluster.addresses().clone(), folder.join("backup"));
     let attempt = async || {
         observer
@@ -93,7 +93,7 @@ async fn back_up(cluster: &mut Cluster, observer: &Observer, folder: &Path) -> P
 }
 
 /// Starts the first node of a new cluster at the address of a lost node.
-async fn restore(lost: &Cluster, file: PathBuf, folder: &Path) -> Processes<Role> {
+async fn restore(lost: &BankCluster, file: PathBuf, folder: &Path) -> Processes<Role> {
     let (node, listen) = (NODES + 1, lost.addresses().of(Role::Coordinator(1)));
     let (role, mut processes) = (Role::Coordinator(node), Processes::new(folder));
     let config = NodeConfig {

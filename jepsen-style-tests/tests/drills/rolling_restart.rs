@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bank_transfer::cluster::observer::Observer;
-use bank_transfer::cluster::{Cluster, Role, Tls};
+use bank_transfer::cluster::{BankCluster, Role, Tls};
 use futures::{StreamExt as _, stream};
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, branches};
 use reference_bank::{ACCOUNTS_PER_BANK, BankName, Cents};
@@ -58,7 +58,7 @@ async fn a_rolling_restart_aborts_no_transfer() {
 }
 
 /// Waits for the readiness probe of a process.
-async fn until_ready(cluster: &mut Cluster, process: Role) {
+async fn until_ready(cluster: &mut BankCluster, process: Role) {
     let channel = TcpConnector::default().channel(cluster.addresses().of(process));
     let mut health = HealthClient::new(channel.unwrap());
     let probe = async || {

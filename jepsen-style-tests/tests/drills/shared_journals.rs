@@ -8,7 +8,7 @@ use bank_transfer::checks::collect::collect;
 use bank_transfer::cluster::database::{Database, Product};
 use bank_transfer::cluster::faults::InjectedFaults;
 use bank_transfer::cluster::observer::Observer;
-use bank_transfer::cluster::{CLUSTER, Cluster, Programs, Tls};
+use bank_transfer::cluster::{BankCluster, CLUSTER, Programs, Tls};
 use reference_bank::BankName;
 use reference_bank::transfer::SubmittedTransfer;
 use unanimo_client::Client;
@@ -19,29 +19,21 @@ use crate::PROGRAM;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts the coordinators, and this many processes for each bank.
-pub(crate) async fn start(folder: &Path, processes: u16) -> Cluster {
+pub(crate) async fn start(folder: &Path, processes: u16) -> BankCluster {
     let north = Database::start(BankName::North, Product::Postgres, folder);
     let south = Database::start(BankName::South, Flavor::under_test().into(), folder);
     let (north, south) = tokio::try_join!(north, south).unwrap();
     let databases = [north, south].map(|database| (database.bank(), database)).into();
     let programs = Programs::only(PROGRAM.into());
-    Cluster::start_with(
-        &programs,
-        folder,
-        (None, Tls::Off),
-        databases,
-        Some(processes),
-        false,
-    )
-    .unwrap()
+    BankCluster::start_with(&programs, folder, Tls::Off, databases, Some(processes), false).unwrap()
 }
 
-pub(crate) fn connect(cluster: &Cluster) -> Client {
+pub(crate) fn connect(cluster: &BankCluster) -> Client {
     Client::connect(CLUSTER.parse().unwrap(), cluster.addresses().coordinators()).unwrap()
 }
 
 pub(crate) async fn assert_audit_passes(
-    cluster: &mut Cluster,
+    cluster: &mut BankCluster,
     observer: &Observer,
     submitted: Vec<SubmittedTransfer>,
 ) {
@@ -65,7 +57,7 @@ pub(crate) async fn assert_audit_passes(
 }
 
 /// Waits until all banks answer, and have no open promise.
-async fn until_finished(cluster: &mut Cluster, observer: &Observer) {
+async fn until_finished(cluster: &mut BankCluster, observer: &Observer) {
     for (bank, database) in cluster.databases().clone() {
         let processes = cluster.addresses().processes_of(bank);
         let finished = async || {

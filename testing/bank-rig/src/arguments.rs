@@ -21,8 +21,7 @@ use crate::input::MAX_ROWS;
 const MAX_SECONDS: usize = 3600;
 /// Allowed intervals between kills. Restarting a killed process takes a second, hence the minimum.
 const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(3600);
-/// Maximum processes per bank, because all processes of a run share one
-/// [`PortBlock`](unanimo_harness::PortBlock).
+/// Maximum processes per bank. All of them run on this machine, and share one database server.
 const MAX_PROCESSES: i64 = 8;
 /// Allowed intervals between audits. An audit blocks new transfers for tens of milliseconds, hence the
 /// minimum.

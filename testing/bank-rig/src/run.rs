@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::IdError;
 use unanimo_harness::faults::{Extent, Schedule};
-use unanimo_harness::{CertificatesError, ProcessError};
-use unanimo_transport::{BadAddress, Clock as _, PlainText, SystemClock, TcpConnector, TlsConnector};
+use unanimo_harness::{ClusterError, ProcessError};
+use unanimo_transport::{BadAddress, Clock as _, PlainText, SystemClock, TlsConnector};
 
 use crate::checks::audit;
 use crate::checks::collect::{EvidenceError, collect, early_promises, load_accounts, read_bank_files};
@@ -22,7 +22,7 @@ use crate::cluster::faults::{FaultError, Faults, InjectedFaults};
 use crate::cluster::observer::{Observer, POLL_INTERVAL};
 use crate::cluster::schedule::Victim;
 use crate::cluster::tls_change::{ChangeUnderLoad, TlsChange, TlsChangeError};
-use crate::cluster::{APPLICATION, CLUSTER, Cluster, Programs, Tls, make_certificates};
+use crate::cluster::{APPLICATION, BankCluster, CLUSTER, Programs, Tls};
 use crate::counted;
 use crate::report::{Findings, Report};
 use crate::workload::Application;
@@ -89,9 +89,9 @@ pub enum Problem {
     /// A process failed, or was not ready before the timeout.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// The certificates cannot be generated.
+    /// The cluster cannot be set up.
     #[error(transparent)]
-    Certificates(#[from] CertificatesError),
+    Cluster(#[from] ClusterError),
     /// The certificates cannot be used.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
@@ -143,7 +143,7 @@ pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunErr
     Ok(report)
 }
 
-async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Problem> {
+async fn start(options: &Options, progress: &Progress) -> Result<BankCluster, Problem> {
     if !options.databases.is_empty() {
         progress.show_step("starting the database servers");
     }
@@ -156,18 +156,14 @@ async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Proble
         .into_iter()
         .map(|database| (database.bank(), database))
         .collect();
-    let certificates = match options.programs.all_support_tls() {
-        true => Some(make_certificates(options.folder.join("certificates"))?),
-        false => None,
-    };
     let tls = match options.tls_change {
         Some(TlsChange::FromPlainText) => Tls::Off,
         Some(TlsChange::Authority) | None => Tls::Required,
     };
-    Ok(Cluster::start_with(
+    Ok(BankCluster::start_with(
         &options.programs,
         &options.folder,
-        (certificates, tls),
+        tls,
         databases,
         options.bank_processes,
         options.alerts.is_some(),
@@ -175,7 +171,7 @@ async fn start(options: &Options, progress: &Progress) -> Result<Cluster, Proble
 }
 
 async fn run_and_audit(
-    cluster: &mut Cluster,
+    cluster: &mut BankCluster,
     options: Options,
     progress: &Progress,
 ) -> Result<Report, Problem> {
@@ -269,7 +265,7 @@ async fn run_and_audit(
 }
 
 async fn wait_for_start(
-    cluster: &mut Cluster,
+    cluster: &mut BankCluster,
     observer: &Observer,
     progress: &Progress,
 ) -> Result<(), Problem> {
@@ -283,9 +279,8 @@ async fn wait_for_start(
 }
 
 /// Starts to evaluate the alert rules, if the run has any.
-fn watch_alerts(cluster: &Cluster, options: &Options) -> Result<Option<AlertMonitor>, Problem> {
-    let roles = cluster.addresses().roles();
-    let targets: Vec<String> = roles.filter_map(|role| cluster.metrics_of(role)).collect();
+fn watch_alerts(cluster: &BankCluster, options: &Options) -> Result<Option<AlertMonitor>, Problem> {
+    let targets = cluster.metrics_addresses();
     let watch = options.alerts.as_deref();
     let watch = watch.map(|rules| AlertMonitor::start(rules, &options.folder, &targets));
     watch.transpose().map_err(Problem::Alerts)
@@ -293,7 +288,7 @@ fn watch_alerts(cluster: &Cluster, options: &Options) -> Result<Option<AlertMoni
 
 /// Executes the TLS change, or else the schedule of faults.
 async fn inject_faults(
-    cluster: &mut Cluster,
+    cluster: &mut BankCluster,
     callers: Callers,
     tls_change: Option<TlsChange>,
     schedule: Schedule<Victim>,
@@ -301,8 +296,9 @@ async fn inject_faults(
     extent: Extent,
     progress: Progress,
 ) -> Result<InjectedFaults, Problem> {
-    match (tls_change, cluster.certificates().cloned()) {
-        (Some(change), Some(certificates)) => {
+    match tls_change {
+        Some(change) => {
+            let certificates = cluster.certificates().clone();
             let under_load = ChangeUnderLoad {
                 cluster,
                 certificates,
@@ -314,7 +310,7 @@ async fn inject_faults(
             };
             Ok(under_load.execute(change).await?)
         }
-        _ => {
+        None => {
             let faults = Faults::new(cluster, callers.observer, schedule, bank_pause, progress, extent);
             Ok(faults.inject().await?)
         }
@@ -322,7 +318,7 @@ async fn inject_faults(
 }
 
 async fn wait_for_quiescence(
-    cluster: &mut Cluster,
+    cluster: &mut BankCluster,
     observer: &Observer,
     progress: &Progress,
 ) -> Result<(), Problem> {
@@ -345,28 +341,22 @@ struct Callers {
 }
 
 impl Callers {
-    fn new(cluster: &Cluster, options: &Options) -> Result<Self, Problem> {
+    fn new(cluster: &BankCluster, options: &Options) -> Result<Self, Problem> {
         let (addresses, name) = (cluster.addresses(), CLUSTER.parse()?);
         let coordinators = addresses.coordinators();
-        let Some(certificates) = cluster.certificates() else {
-            let mut client = ClientOptions::new(name, coordinators);
-            if options.early_answer {
-                client.answer_when = AnswerWhen::Decided;
-            }
-            return Ok(Self {
-                observer: Observer::new(addresses, &TcpConnector::default())?,
-                application: Application::new(Client::new(client, TcpConnector::shared().as_ref())?),
-                credentials: Vec::new(),
-            });
-        };
+        let certificates = cluster.certificates();
         let operator = Credentials::open(certificates.of_operator())?;
         let own = Credentials::open(certificates.of(APPLICATION))?;
         let (plain_text, client) = match options.tls_change {
             // The observer has to reach processes with and without TLS during the change.
             Some(TlsChange::FromPlainText) => (PlainText::Allowed, Client::connect(name, coordinators)?),
             Some(TlsChange::Authority) | None => {
-                let client = Client::connect_with(own.clone(), name, coordinators)?;
-                (PlainText::Refused, client)
+                let mut client = ClientOptions::new(name, coordinators);
+                if options.early_answer {
+                    client.answer_when = AnswerWhen::Decided;
+                }
+                let connector = TlsConnector::new(own.clone(), PlainText::Refused);
+                (PlainText::Refused, Client::new(client, &connector)?)
             }
         };
         Ok(Self {

@@ -18,7 +18,7 @@ use unanimo_harness::ProcessError;
 
 use crate::banks::files::{BankFiles, BankFilesError};
 use crate::checks::Evidence;
-use crate::cluster::Cluster;
+use crate::cluster::BankCluster;
 use crate::cluster::database::{DatabaseError, Databases, Tables};
 use crate::cluster::faults::InjectedFaults;
 use crate::cluster::observer::Observer;
@@ -233,7 +233,9 @@ async fn query_sums(
 }
 
 /// Terminates the banks and reads their files: the prepared branches, and when each decision arrived.
-pub async fn read_bank_files(cluster: &mut Cluster) -> Result<BTreeMap<BankName, BankFiles>, EvidenceError> {
+pub async fn read_bank_files(
+    cluster: &mut BankCluster,
+) -> Result<BTreeMap<BankName, BankFiles>, EvidenceError> {
     let mut files = BTreeMap::new();
     for bank in BankName::ALL {
         let mut folders = Vec::new();

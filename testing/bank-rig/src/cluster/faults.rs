@@ -17,7 +17,7 @@ use unanimo_transport::{Clock as _, SystemClock};
 use crate::cluster::database::{Database, DatabaseError};
 use crate::cluster::observer::{Observer, POLL_INTERVAL};
 use crate::cluster::schedule::Victim;
-use crate::cluster::{Cluster, Role};
+use crate::cluster::{BankCluster, Role};
 use crate::workload::progress::Progress;
 
 /// Timeout of an election, which usually takes less than a second.
@@ -101,7 +101,7 @@ impl fmt::Display for Outage {
 
 /// Injects the faults of a schedule.
 pub struct Faults<'a> {
-    cluster: &'a mut Cluster,
+    cluster: &'a mut BankCluster,
     observer: Observer,
     schedule: Schedule<Victim>,
     /// If set, the banks' processes are paused for this long instead of killed.
@@ -120,7 +120,7 @@ impl<'a> Faults<'a> {
     /// Prepares to inject the faults of `schedule` during a load of this extent. The schedule's times count
     /// from this call.
     pub fn new(
-        cluster: &'a mut Cluster,
+        cluster: &'a mut BankCluster,
         observer: Observer,
         schedule: Schedule<Victim>,
         bank_pause: Option<Duration>,

@@ -13,16 +13,14 @@ pub mod tls_change;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
-
-use toml::Table;
 
 use reference_bank::BankName;
 use unanimo_harness::{
-    Certificates, CertificatesError, NodeConfig, PortBlock, ProcessError, Processes, Program,
-    coordinator_arguments, participant_arguments,
+    Certificates, CertificatesError, Cluster, ClusterError, ClusterOptions, ProcessError, Processes, Program,
+    participant_arguments,
 };
 
 use crate::cluster::database::{Database, Databases};
@@ -99,16 +97,6 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    fn new(ports: &PortBlock, further: impl Iterator<Item = Role>) -> Self {
-        let addresses = Role::all()
-            .chain(further)
-            .zip(0..)
-            .map(|(role, index)| (role, ports.address(index)));
-        Self {
-            addresses: addresses.collect(),
-        }
-    }
-
     /// The address of a process, as `host:port`.
     pub fn of(&self, role: Role) -> &str {
         &self.addresses[&role]
@@ -155,21 +143,20 @@ impl Addresses {
 }
 
 /// The processes of a run. Dropping the cluster kills them and waits for their exit.
-pub struct Cluster {
-    processes: Processes<Role>,
+///
+/// It dereferences to the harness's [`Processes`], which kills, pauses and resumes a process by its role.
+pub struct BankCluster {
+    cluster: Cluster<Role>,
     programs: Programs,
     starts: BTreeMap<Role, usize>,
     databases: Databases,
     /// Whether the banks with a database keep their journals there.
     share_journals: bool,
     addresses: Addresses,
-    /// None if no process ever uses TLS.
-    certificates: Option<Certificates>,
+    certificates: Certificates,
     tls: BTreeMap<Role, Tls>,
-    /// Where the processes serve their metrics, if they do.
-    metrics: Option<PortBlock>,
-    // Reserves the ports of processes that are being restarted.
-    _ports: PortBlock,
+    /// Where the processes serve their metrics. Empty if they serve none.
+    metrics: BTreeMap<Role, String>,
 }
 
 /// The executables of the processes.
@@ -193,17 +180,6 @@ impl Programs {
         }
     }
 
-    /// Whether the other versions support TLS. The first release does not.
-    pub(crate) fn all_support_tls(&self) -> bool {
-        let mut others = [&self.other_coordinator, &self.other_bank].into_iter().flatten();
-        others.all(|program| {
-            let help = Command::new(program).args(["bank", "--help"]).output();
-            // A program that cannot run counts as lacking TLS here; the error is reported later, when the
-            // cluster starts it.
-            help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("--certificates"))
-        })
-    }
-
     /// The executable for this start of a process. Alternates between the versions, so that neighbouring
     /// processes run different ones.
     fn at_start(&self, role: Role, start: usize) -> PathBuf {
@@ -219,10 +195,10 @@ impl Programs {
     }
 }
 
-impl Cluster {
+impl BankCluster {
     /// Starts all processes without TLS, with their data in this folder.
-    pub fn start(programs: &Programs, folder: &Path) -> Result<Self, ProcessError> {
-        Self::start_with(programs, folder, (None, Tls::Off), Databases::new(), None, false)
+    pub fn start(programs: &Programs, folder: &Path) -> Result<Self, ClusterError> {
+        Self::start_with(programs, folder, Tls::Off, Databases::new(), None, false)
     }
 
     /// Starts all processes. A bank in `databases` keeps its accounts there. If `processes` is set, each such
@@ -231,32 +207,43 @@ impl Cluster {
     pub fn start_with(
         programs: &Programs,
         folder: &Path,
-        (certificates, tls): (Option<Certificates>, Tls),
+        tls: Tls,
         databases: Databases,
         processes: Option<u16>,
         has_metrics: bool,
-    ) -> Result<Self, ProcessError> {
-        let ports = PortBlock::claim()?;
-        let metrics = has_metrics.then(PortBlock::claim).transpose()?;
-        let numbers = 2..=processes.unwrap_or(1);
-        let further = databases.values().flat_map(|database| {
-            let bank = database.bank();
-            let of_bank = move |number| Role::AdditionalBankProcess(bank, number);
-            numbers.clone().map(of_bank)
+    ) -> Result<Self, ClusterError> {
+        // The harness gives a node its certificate for good, but here each start has its own TLS setting.
+        let certificates = make_certificates(folder.join("certificates"))?;
+        let options = ClusterOptions {
+            nodes: NODES,
+            ..ClusterOptions::new(CLUSTER, &programs.this)
+        };
+        let mut cluster = Cluster::new(folder, options, Role::Coordinator)?;
+        let further = databases.keys().flat_map(|&bank| {
+            (2..=processes.unwrap_or(1)).map(move |number| Role::AdditionalBankProcess(bank, number))
         });
-        let addresses = Addresses::new(&ports, further);
-        let tls = addresses.roles().map(|role| (role, tls)).collect();
+        let (mut addresses, mut metrics) = (Addresses::default(), BTreeMap::new());
+        for role in Role::all().chain(further) {
+            match role {
+                Role::Coordinator(node) => addresses.set(role, cluster.address(node).to_owned()),
+                Role::Bank(_) | Role::AdditionalBankProcess(..) => {
+                    addresses.set(role, cluster.reserve_address()?)
+                }
+            }
+            if has_metrics {
+                metrics.insert(role, cluster.reserve_address()?);
+            }
+        }
         let mut cluster = Self {
-            processes: Processes::new(folder),
+            cluster,
             programs: programs.clone(),
             starts: BTreeMap::new(),
             databases,
             share_journals: processes.is_some(),
+            tls: addresses.roles().map(|role| (role, tls)).collect(),
             addresses,
             certificates,
-            tls,
             metrics,
-            _ports: ports,
         };
         for role in cluster.addresses.roles() {
             cluster.start_process(role)?;
@@ -264,19 +251,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The data folder of a process.
-    pub fn data(&self, role: Role) -> PathBuf {
-        self.processes.data(role)
-    }
-
-    /// The certificates. None if no process ever uses TLS.
-    pub fn certificates(&self) -> Option<&Certificates> {
-        self.certificates.as_ref()
-    }
-
-    /// The log of a process.
-    pub fn log(&self, role: Role) -> PathBuf {
-        self.processes.log(role)
+    /// The certificates of all processes, whether they use them or not.
+    pub fn certificates(&self) -> &Certificates {
+        &self.certificates
     }
 
     /// The database servers.
@@ -289,135 +266,100 @@ impl Cluster {
         &self.addresses
     }
 
-    /// Where a process serves its metrics, as `host:port`.
-    pub fn metrics_of(&self, role: Role) -> Option<String> {
-        let index = self.addresses.roles().position(|other| other == role)?;
-        Some(self.metrics.as_ref()?.address(u16::try_from(index).ok()?))
-    }
-
-    /// The process id, unless the process was killed and not restarted.
-    pub fn process(&self, role: Role) -> Option<u32> {
-        self.processes.id(role)
-    }
-
-    /// Sends SIGKILL and waits for the exit.
-    pub fn kill(&mut self, role: Role) -> Result<(), ProcessError> {
-        self.processes.kill(role)
-    }
-
-    /// Sends SIGSTOP.
-    pub fn pause(&mut self, role: Role) -> Result<(), ProcessError> {
-        self.processes.pause(role)
-    }
-
-    /// Sends SIGCONT.
-    pub fn resume(&mut self, role: Role) -> Result<(), ProcessError> {
-        self.processes.resume(role)
+    /// Where the processes serve their metrics, as `host:port`.
+    pub fn metrics_addresses(&self) -> Vec<String> {
+        self.metrics.values().cloned().collect()
     }
 
     /// Restarts a process gracefully, with this TLS setting.
     pub async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), ProcessError> {
-        self.processes.stop(role, STOP_TIMEOUT).await?;
+        self.stop(role, STOP_TIMEOUT).await?;
         self.tls.insert(role, tls);
         self.start_process(role)
     }
 
-    /// Starts a process that is not running, on its existing data.
+    /// Starts a process that is not running, on its existing data, in the version whose turn it is.
     pub fn start_process(&mut self, role: Role) -> Result<(), ProcessError> {
         let starts = self.starts.entry(role).or_default();
         let executable = self.programs.at_start(role, *starts);
         *starts += 1;
-        let arguments = self.arguments(role)?;
-        let program = Program {
-            executable,
-            arguments,
-        };
-        self.processes.set_program(role, program);
-        self.processes.start(role)
+        match role {
+            Role::Coordinator(node) => {
+                let settings = self.node_settings(node);
+                let setup = self.cluster.node_mut(node);
+                (setup.executable, setup.settings) = (executable, settings);
+                self.cluster.start_node(node)
+            }
+            Role::Bank(bank) | Role::AdditionalBankProcess(bank, _) => {
+                let arguments = self.bank_arguments(bank, role);
+                self.cluster.set_program(
+                    role,
+                    Program {
+                        executable,
+                        arguments,
+                    },
+                );
+                self.cluster.start(role)
+            }
+        }
     }
 
-    /// Checks that no process exited unexpectedly.
-    pub fn check(&mut self) -> Result<(), ProcessError> {
-        self.processes.check()
-    }
-
-    /// Calls `poll` until it succeeds. An error from `poll` names the condition that is not met yet.
-    pub async fn wait_until_ready(
-        &mut self,
-        within: Duration,
-        poll: impl AsyncFnMut() -> Result<(), String>,
-    ) -> Result<(), ProcessError> {
-        self.processes.wait_until_ready(within, poll).await
-    }
-
-    /// The last lines of every log.
+    /// The last lines of every log, including those of the database servers.
     pub fn log_tails(&self) -> String {
         let databases = self.databases.values().map(Database::log_tail);
-        self.processes.log_tails() + &databases.collect::<String>()
+        self.cluster.log_tails() + &databases.collect::<String>()
     }
 
-    /// The certificates, if this process uses them.
-    fn certificates_for(&self, role: Role) -> Option<&Certificates> {
-        self.certificates.as_ref().filter(|_| self.tls[&role] != Tls::Off)
-    }
-
-    fn settings(&self, node: u64) -> Table {
-        let mut settings = self.tls_settings(node);
-        // The voting timeout is long because a killed bank votes only after its restart, which takes seconds
-        // on a busy machine.
-        let limits = Table::from_iter([("voting_timeout_ms".to_owned(), 30_000.into())]);
-        settings.insert("limits".to_owned(), limits.into());
-        if let Some(address) = self.metrics_of(Role::Coordinator(node)) {
-            settings.insert("metrics_address".to_owned(), address.into());
+    fn node_settings(&self, node: u64) -> toml::Table {
+        let role = Role::Coordinator(node);
+        let mut settings = toml::toml! {
+            // The voting timeout is long because a killed bank votes only after its restart, which takes
+            // seconds on a busy machine.
+            [limits]
+            voting_timeout_ms = 30000
+        };
+        if self.tls[&role] != Tls::Off {
+            settings.extend(self.certificates.settings(node));
+            settings.insert("tls".to_owned(), self.tls[&role].to_string().into());
+        }
+        if let Some(address) = self.metrics.get(&role) {
+            settings.insert("metrics_address".to_owned(), address.clone().into());
         }
         settings
     }
 
-    fn tls_settings(&self, node: u64) -> Table {
-        let role = Role::Coordinator(node);
-        let Some(certificates) = self.certificates_for(role) else {
-            return Table::new();
-        };
-        let mut settings = certificates.settings(node);
-        settings.insert("tls".to_owned(), self.tls[&role].to_string().into());
-        settings
+    fn bank_arguments(&self, bank: BankName, role: Role) -> Vec<String> {
+        let (listen, coordinators) = (self.addresses.of(role), self.addresses.coordinators());
+        let mut arguments =
+            participant_arguments("bank", bank.as_str(), listen, &coordinators, &self.data(role));
+        if self.tls[&role] != Tls::Off {
+            let folder = self.certificates.of(bank.participant().as_str());
+            arguments.extend(["--certificates".to_owned(), folder.display().to_string()]);
+        }
+        if let Some(address) = self.metrics.get(&role) {
+            arguments.extend(["--metrics".to_owned(), address.clone()]);
+        }
+        if let Some(database) = self.databases.get(&bank) {
+            arguments.extend([format!("--{}", database.product()), database.url().to_owned()]);
+            if self.share_journals {
+                arguments.push("--shares-journal".to_owned());
+            }
+        }
+        arguments
     }
+}
 
-    fn arguments(&self, role: Role) -> Result<Vec<String>, ProcessError> {
-        let (data, listen) = (self.data(role), self.addresses.of(role));
-        let coordinators = self.addresses.coordinators();
-        Ok(match role {
-            Role::Coordinator(node) => {
-                let config = NodeConfig {
-                    cluster: CLUSTER,
-                    node,
-                    listen,
-                    data: &data,
-                    peers: self.addresses.nodes().into_iter().zip(coordinators).collect(),
-                    settings: self.settings(node),
-                };
-                coordinator_arguments(&self.processes.write_config(role, config)?)
-            }
-            Role::Bank(bank) | Role::AdditionalBankProcess(bank, _) => {
-                let mut arguments =
-                    participant_arguments("bank", bank.as_str(), listen, &coordinators, &data);
-                if let Some(certificates) = self.certificates_for(role) {
-                    let folder = certificates.of(bank.participant().as_str());
-                    let folder = folder.display().to_string();
-                    arguments.extend(["--certificates".to_owned(), folder]);
-                }
-                if let Some(address) = self.metrics_of(role) {
-                    arguments.extend(["--metrics".to_owned(), address]);
-                }
-                if let Some(database) = self.databases.get(&bank) {
-                    arguments.extend([format!("--{}", database.product()), database.url().to_owned()]);
-                    if self.share_journals {
-                        arguments.push("--shares-journal".to_owned());
-                    }
-                }
-                arguments
-            }
-        })
+impl Deref for BankCluster {
+    type Target = Processes<Role>;
+
+    fn deref(&self) -> &Processes<Role> {
+        &self.cluster
+    }
+}
+
+impl DerefMut for BankCluster {
+    fn deref_mut(&mut self) -> &mut Processes<Role> {
+        &mut self.cluster
     }
 }
 

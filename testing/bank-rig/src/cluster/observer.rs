@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use reference_bank::BankName;
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::wire::{GetStatisticsReply, GetStatisticsRequest};
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
+use unanimo_harness::StatusClient;
 use unanimo_proto::is_tls_required;
-use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient, get_status_reply};
+use unanimo_proto::v1::{GetStatusReply, GetStatusRequest};
 use unanimo_transport::{BadAddress, Connector, MAX_MESSAGE_BYTES, certificate_refused};
 
 use crate::cluster::{Addresses, Role};
@@ -24,17 +23,14 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Polls the status of the processes. Cheap to clone; clones share their connections.
 #[derive(Clone)]
 pub struct Observer {
-    coordinators: BTreeMap<u64, AdminClient<Channel>>,
+    coordinators: StatusClient,
     banks: BTreeMap<Role, BankClient<Channel>>,
 }
 
 impl Observer {
     /// Connects to the processes at these addresses when first used.
     pub fn new(addresses: &Addresses, connector: &dyn Connector) -> Result<Self, BadAddress> {
-        let coordinator = |node| {
-            let channel = connector.channel(addresses.of(Role::Coordinator(node)))?;
-            Ok((node, AdminClient::new(channel)))
-        };
+        let nodes = addresses.nodes().into_iter().zip(addresses.coordinators());
         let bank = |(name, role): (BankName, Role)| {
             let channel = connector.participant_channel(&name.participant(), addresses.of(role))?;
             let client = BankClient::new(channel);
@@ -42,11 +38,7 @@ impl Observer {
             Ok((role, client.max_encoding_message_size(MAX_MESSAGE_BYTES)))
         };
         Ok(Self {
-            coordinators: addresses
-                .nodes()
-                .into_iter()
-                .map(coordinator)
-                .collect::<Result<_, BadAddress>>()?,
+            coordinators: StatusClient::new(nodes, connector)?.with_timeout(TIMEOUT),
             banks: BankName::ALL
                 .into_iter()
                 .flat_map(|name| {
@@ -76,13 +68,7 @@ impl Observer {
 
     /// The status of the leader, if there is one that accepts transactions.
     pub async fn leader(&self) -> Option<GetStatusReply> {
-        let statuses: FuturesUnordered<_> = self.coordinators.keys().map(|&node| self.status(node)).collect();
-        let leading = statuses.filter_map(async |status| {
-            status.filter(|status| status.role() == get_status_reply::Role::Leader && status.ready)
-        });
-        // Returns at the first reply from a ready leader, because waiting for a killed node would cost a
-        // timeout.
-        std::pin::pin!(leading).next().await
+        self.coordinators.leader().await
     }
 
     /// The time from `since` until a leader accepts transactions. None if that takes longer than `limit`.
@@ -113,20 +99,7 @@ impl Observer {
     /// Whether every coordinator's log has all entries that the leader has applied. Only then is it safe to
     /// kill a coordinator.
     pub async fn all_coordinators_caught_up(&self) -> bool {
-        let Some(leader) = self.leader().await else {
-            return false;
-        };
-        // The nodes are queried after the leader, so their logs may be ahead of the index that the leader
-        // reported.
-        for &node in self.coordinators.keys() {
-            let caught_up = self.status(node).await.is_some_and(|status| {
-                status.leader == leader.node && status.last_log_index >= leader.applied_index
-            });
-            if !caught_up {
-                return false;
-            }
-        }
-        true
+        self.coordinators.all_caught_up().await
     }
 
     /// Whether every bank process answers. Only then is it safe to kill one. A restarted process answers once
@@ -143,8 +116,8 @@ impl Observer {
     /// Ok if all processes answer and no transaction is in flight or in doubt. The error names the first
     /// unmet condition.
     pub async fn check_quiescent(&self) -> Result<(), String> {
-        for &node in self.coordinators.keys() {
-            if self.status(node).await.is_none() {
+        for node in self.coordinators.nodes() {
+            if self.coordinators.status(node).await.is_none() {
                 return Err(format!("{} does not answer", Role::Coordinator(node)));
             }
         }
@@ -185,7 +158,7 @@ impl Observer {
     pub async fn is_refused_by(&self, role: Role) -> bool {
         let error = match role {
             Role::Coordinator(node) => {
-                let mut client = self.coordinators[&node].clone();
+                let mut client = self.coordinators.admin(node);
                 client.get_status(GetStatusRequest::default()).await.err()
             }
             Role::Bank(_) | Role::AdditionalBankProcess(..) => {
@@ -194,12 +167,5 @@ impl Observer {
             }
         };
         error.is_some_and(|error| certificate_refused(&error) || is_tls_required(&error))
-    }
-
-    /// The status of a node, if it answers.
-    async fn status(&self, node: u64) -> Option<GetStatusReply> {
-        let mut client = self.coordinators[&node].clone();
-        let reply = timeout(TIMEOUT, client.get_status(GetStatusRequest::default())).await;
-        Some(reply.ok()?.ok()?.into_inner())
     }
 }

@@ -15,7 +15,7 @@ use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConne
 
 use crate::cluster::faults::InjectedFaults;
 use crate::cluster::observer::Observer;
-use crate::cluster::{APPLICATION, Cluster, NODES, Role, Tls, make_certificates};
+use crate::cluster::{APPLICATION, BankCluster, NODES, Role, Tls, make_certificates};
 use crate::workload::Application;
 use crate::workload::progress::Progress;
 
@@ -59,7 +59,7 @@ pub enum TlsChangeError {
 
 /// The processes and credentials of a change.
 pub(crate) struct ChangeUnderLoad<'a> {
-    pub(crate) cluster: &'a mut Cluster,
+    pub(crate) cluster: &'a mut BankCluster,
     pub(crate) certificates: Certificates,
     pub(crate) observer: Observer,
     pub(crate) application: Application,
