@@ -29,6 +29,14 @@ pub enum InputError {
         /// The input file's name, for the message.
         file: String,
     },
+    /// The file has zero bytes, as UTF-16 without a byte-order mark does.
+    #[error(
+        "input file {file} is neither UTF-8 nor UTF-16 with a byte-order mark; save the file as \"CSV UTF-8\""
+    )]
+    NotText {
+        /// The input file's name, for the message.
+        file: String,
+    },
     /// There is no header row.
     #[error(
         "input file {file}, row {row}: found {found:?}, but the columns have to be {}; \

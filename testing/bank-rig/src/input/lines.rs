@@ -1,11 +1,10 @@
-//! Reads the lines of a file as UTF-8, whatever its encoding.
+//! Reads the lines of a file, with any line ending.
 //!
-//! Recognises byte-order marks, UTF-16 with and without one, and all line endings. Other encodings cannot be
-//! detected; their bytes are passed on, and matter only within a transfer's values.
+//! A file with a UTF-16 byte-order mark is decoded. The bytes of any other file are passed on as they are, so
+//! its encoding matters only within the values of a transfer, which must be UTF-8.
 
-use std::io::{BufRead as _, BufReader, Chain, Cursor, ErrorKind, Read};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read};
 
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 
 use super::{InputError, MAX_LINE_BYTES};
@@ -13,12 +12,9 @@ use super::{InputError, MAX_LINE_BYTES};
 /// Magic bytes of spreadsheet files: zipped ones (`.xlsx`, `.ods`) and older ones (`.xls`).
 const WORKBOOKS: [&[u8]; 2] = [b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
 
-/// The input, preceded by the bytes that were read to detect its encoding.
-type Input<R> = Chain<Cursor<Vec<u8>>, R>;
-
 /// An iterator over lines.
 pub(super) struct Lines<R: Read> {
-    input: BufReader<DecodeReaderBytes<Input<R>, Vec<u8>>>,
+    input: BufReader<DecodeReaderBytes<R, Vec<u8>>>,
     text: Vec<u8>,
     row: u64,
     /// Whether the last line ended with a carriage return, so that a following line feed belongs to it.
@@ -28,32 +24,32 @@ pub(super) struct Lines<R: Read> {
 }
 
 impl<R: Read> Lines<R> {
-    pub(super) fn new(mut input: R, file: String) -> Result<Self, InputError> {
-        let mut start = Vec::new();
-        if let Err(source) = input.by_ref().take(4).read_to_end(&mut start) {
-            return Err(InputError::Unreadable { file, source });
-        }
-        if WORKBOOKS.contains(&start.as_slice()) {
-            return Err(InputError::Workbook { file });
-        }
+    pub(super) fn new(input: R, file: String) -> Self {
         let decoded = DecodeReaderBytesBuilder::new()
-            .encoding(unmarked_utf16(&start))
             .utf8_passthru(true)
             .strip_bom(true)
-            .build(Cursor::new(start).chain(input));
-        Ok(Self {
+            .build(input);
+        Self {
             input: BufReader::new(decoded),
             text: Vec::new(),
             row: 0,
             after_return: false,
             file,
-        })
+        }
     }
 
-    /// The next line and its number, from 1.
+    /// The next line and its number, from 1. The first line shows whether the file is text at all.
     pub(super) fn next(&mut self) -> Result<Option<(u64, &[u8])>, InputError> {
         self.text.clear();
-        Ok(self.append_line()?.then_some((self.row, &self.text)))
+        let has_line = self.append_line()?;
+        let file = || self.file.clone();
+        if self.row == 1 && WORKBOOKS.iter().any(|magic| self.text.starts_with(magic)) {
+            return Err(InputError::Workbook { file: file() });
+        }
+        if self.row == 1 && self.text.contains(&0) {
+            return Err(InputError::NotText { file: file() });
+        }
+        Ok(has_line.then_some((self.row, &self.text)))
     }
 
     /// The next row and the number of its first line. A row has several lines if a quoted value contains line
@@ -115,13 +111,4 @@ impl<R: Read> Lines<R> {
 /// Whether a quoted value continues after this text. A doubled quote is part of the value.
 pub(super) fn has_open_quote(text: &[u8]) -> bool {
     !memchr::memchr_iter(b'"', text).count().is_multiple_of(2)
-}
-
-/// Detects UTF-16 without a byte-order mark: every other byte of Latin text is zero.
-fn unmarked_utf16(start: &[u8]) -> Option<&'static Encoding> {
-    match start {
-        [_, 0, _, 0] => Some(UTF_16LE),
-        [0, _, 0, _] => Some(UTF_16BE),
-        _ => None,
-    }
 }

@@ -9,7 +9,6 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use encoding_rs::WINDOWS_1252;
 use reference_bank::AccountId;
 use reference_bank::transfer::Transfer;
 
@@ -48,7 +47,7 @@ pub fn read_file(path: &Path) -> Result<Vec<Transfer>, InputError> {
 
 /// Reads transfers. `file` names the input in errors.
 pub fn read(input: impl Read, file: impl Into<String>) -> Result<Vec<Transfer>, InputError> {
-    let mut lines = Lines::new(input, file.into())?;
+    let mut lines = Lines::new(input, file.into());
     let mut checker = Checker::default();
     if let Some(layout) = Layout::read(&mut lines)? {
         while let Some((row, line)) = lines.next_row()? {
@@ -144,18 +143,11 @@ fn parse(row: u64, values: [&[u8]; HEADER.len()]) -> Result<Transfer, RowProblem
             value: to.to_string(),
         });
     }
-    let amount = match text(2) {
-        Ok(value) => parse_amount(value).map_err(|problem| RowProblem::Amount {
-            value: shortened(value.as_bytes()),
-            problem,
-        })?,
-        // The amount may have a no-break space between thousands. That is the same byte in all single-byte
-        // Windows code pages, so decoding as Windows-1252 covers them all.
-        Err(not_utf8) => {
-            let (value, _) = WINDOWS_1252.decode_without_bom_handling(values[2]);
-            parse_amount(value.trim()).map_err(|_| not_utf8)?
-        }
-    };
+    let value = text(2)?;
+    let amount = parse_amount(value).map_err(|problem| RowProblem::Amount {
+        value: shortened(value.as_bytes()),
+        problem,
+    })?;
     let key = text(3)?;
     if key.is_empty() || key.len() > MAX_KEY_BYTES || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(RowProblem::Key {

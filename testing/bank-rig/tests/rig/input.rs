@@ -133,6 +133,20 @@ fn other_encodings_separators_headers_and_numbers_do_not_matter() {
 }
 
 #[test]
+fn an_encoding_without_a_byte_order_mark_is_not_guessed() {
+    let files = [
+        utf16(GOOD, u16::to_le_bytes),
+        utf16(GOOD, u16::to_be_bytes),
+        // Windows code page 1252, with a no-break space between thousands.
+        b"from;to;amount;key\nnorth-000001;south-000002;1\xa0234,50;k1\n".to_vec(),
+    ];
+    for file in files {
+        let error = refused(&file);
+        assert!(error.contains("save the file as \"CSV UTF-8\""), "{error}");
+    }
+}
+
+#[test]
 fn a_transfer_above_the_header_is_not_skipped() {
     let error = refused(format!("north-000009,south-000002,5,k0\n{GOOD}"));
     assert!(
