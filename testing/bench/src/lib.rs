@@ -1,4 +1,5 @@
-//! The cost of transactions, compared with the same changes without them.
+//! The cost of transactions, compared with the same changes without them. This crate is internal: the README
+//! beside it explains its program, `bench`.
 //!
 //! For every measured point (a combination of load and cluster size), the module `world` starts coordinators
 //! and banks as separate processes. `load` makes payments in alternating modes: as plain calls to the banks,
@@ -40,9 +41,6 @@ pub use ratio::Ratio;
 pub use run::{Plan, Results, RunError, run};
 pub use summary::Summary;
 pub use system::disk::{DataFolderError, folder_on_disk};
-
-/// Alias of [`PaymentMode`], for backward compatibility with 0.1.0.
-pub use PaymentMode as Way;
 
 /// The messages and services of `proto/bench.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

@@ -73,9 +73,9 @@ async fn restart(testbed: &mut Testbed<'_>) -> Result<Duration, Problem> {
     let leader = testbed.observer.wait_for_leader().await?;
     let follower = if leader.node == 1 { 2 } else { 1 };
     let role = Role::Coordinator(follower);
-    testbed.world.kill(role)?;
+    testbed.world.cluster.kill(role)?;
     let started = Instant::now();
-    testbed.world.restart(role)?;
+    testbed.world.cluster.start(role)?;
     testbed
         .observer
         .wait_until_applied(follower, leader.applied_index)

@@ -1,5 +1,8 @@
-//! The benchmark's bank. Unlike the reference bank (`bank-transfer`), it applies the same changes with and
-//! without a transaction, and has group commit.
+//! The benchmark's bank, which applies the same changes with and without a transaction.
+//!
+//! It is an instrument, and does as little as a durable bank can, so that the figures show the cost of
+//! Unanimo. The bank of `examples/bank-transfer` would add its own: it reads its table several times for each
+//! branch, starts a checkpoint after each commit, and on a database takes further locks for its audits.
 //!
 //! Plain and transactional changes share the books, the entry format and the journal, so the difference
 //! between them is the cost of the transaction. A plain change is acknowledged after its forced write. A

@@ -1,33 +1,30 @@
-//! Polls the status of the processes.
+//! Waits for states of the cluster, and reads what its processes have used.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use thiserror::Error;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tonic::transport::Channel;
-use unanimo_proto::v1::admin_client::AdminClient;
-use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, get_status_reply};
-use unanimo_transport::{BadAddress, Connector, TcpConnector};
+use unanimo_harness::{ClusterError, StatusClient};
+use unanimo_proto::v1::GetStatusReply;
+use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
-use super::world::{Addresses, LOAD, Role, World};
+use super::world::{LOAD, Role, World};
 use crate::system::counters::{Counters, ResourceUsage};
 use crate::system::disk::written_bytes;
 use crate::system::usage::{Usage, UsageError};
 use crate::wire::GetSyncsRequest;
 use crate::wire::probe_client::ProbeClient;
 
-/// Timeout of one status call. A killed process does not answer.
-const TIMEOUT: Duration = Duration::from_millis(500);
+/// Shorter than the harness's pauses, because the time without a leader and of a restart are figures.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Timeout of any awaited condition. Forming a cluster takes two seconds.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Observer {
-    coordinators: Vec<AdminClient<Channel>>,
+    coordinators: StatusClient,
     probes: BTreeMap<Role, ProbeClient<Channel>>,
     members: usize,
 }
@@ -35,6 +32,8 @@ pub(crate) struct Observer {
 /// A process cannot be observed, or a wait timed out.
 #[derive(Debug, Error)]
 pub(crate) enum ObserverError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
     #[error(transparent)]
     BadAddress(#[from] BadAddress),
     #[error("{role} does not answer: {status}")]
@@ -53,32 +52,15 @@ pub(crate) enum ObserverError {
 }
 
 impl Observer {
-    /// Connects lazily to the processes at `addresses`. Coordinator nodes are reached through `connector`,
-    /// and probes in plain text.
-    pub(crate) fn new(addresses: &Addresses, connector: &dyn Connector) -> Result<Self, BadAddress> {
+    /// Connects to the processes when first used. Probes are always in plain text.
+    pub(crate) fn new(world: &World) -> Result<Self, ObserverError> {
         let plain = TcpConnector::default();
-        let coordinator = |address: &String| Ok(AdminClient::new(connector.channel(address)?));
-        let probe = |role| Ok((role, ProbeClient::new(plain.channel(&addresses.probe(role))?)));
-        let banks = addresses.roles().filter(|role| matches!(role, Role::Bank(_)));
+        let probe = |(role, address)| Ok((role, ProbeClient::new(plain.channel(address)?)));
         Ok(Self {
-            coordinators: addresses
-                .coordinators()
-                .iter()
-                .map(coordinator)
-                .collect::<Result<_, _>>()?,
-            probes: addresses.roles().map(probe).collect::<Result<_, _>>()?,
-            members: banks.count(),
+            coordinators: world.cluster.status_client()?,
+            probes: world.probes().map(probe).collect::<Result<_, BadAddress>>()?,
+            members: world.banks().count(),
         })
-    }
-
-    /// The status of the leader, if there is one that accepts transactions.
-    pub(crate) async fn leader(&self) -> Option<GetStatusReply> {
-        let statuses: FuturesUnordered<_> = self.coordinators.iter().cloned().map(status).collect();
-        let leading = statuses.filter_map(async |status| {
-            status.filter(|status| status.role() == get_status_reply::Role::Leader && status.ready)
-        });
-        // Returns at the first ready leader: waiting for a killed node could cost a timeout.
-        std::pin::pin!(leading).next().await
     }
 
     /// Waits for a leader that accepts transactions.
@@ -101,11 +83,10 @@ impl Observer {
     }
 
     /// Waits until this node has applied the log up to this index.
-    pub(crate) async fn wait_until_applied(&self, node: u16, index: u64) -> Result<(), ObserverError> {
-        let node = &self.coordinators[usize::from(node) - 1];
+    pub(crate) async fn wait_until_applied(&self, node: u64, index: u64) -> Result<(), ObserverError> {
         let started = Instant::now();
         while started.elapsed() < WAIT_TIMEOUT {
-            let status = status(node.clone()).await;
+            let status = self.coordinators.status(node).await;
             if status.is_some_and(|status| status.applied_index >= index) {
                 return Ok(());
             }
@@ -122,7 +103,7 @@ impl Observer {
     ) -> Result<GetStatusReply, ObserverError> {
         let started = Instant::now();
         while started.elapsed() < WAIT_TIMEOUT {
-            if let Some(leader) = self.leader().await.filter(&reached) {
+            if let Some(leader) = self.coordinators.leader().await.filter(&reached) {
                 return Ok(leader);
             }
             sleep(POLL_INTERVAL).await;
@@ -153,12 +134,6 @@ impl Observer {
         }
         Ok(counters)
     }
-}
-
-/// The status of a node, if it answers.
-async fn status(mut node: AdminClient<Channel>) -> Option<GetStatusReply> {
-    let reply = timeout(TIMEOUT, node.get_status(GetStatusRequest::default())).await;
-    Some(reply.ok()?.ok()?.into_inner())
 }
 
 fn resource_usage(usage: Usage, syncs: u64) -> ResourceUsage {

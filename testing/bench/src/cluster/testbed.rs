@@ -10,10 +10,11 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
 use unanimo_core::{IdError, ParticipantId};
+use unanimo_harness::ProcessError;
 use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
 use super::observer::{Observer, ObserverError};
-use super::world::{Addresses, CLUSTER, ClusterSettings, Role, Size, World, WorldError};
+use super::world::{CLUSTER, ClusterSettings, LOAD, Role, Size, World, WorldError};
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
 use crate::load::{AccountRange, Calls, Pace, PayError, Payer, PaymentMode};
@@ -58,6 +59,8 @@ pub struct TestbedError {
 pub(crate) enum Problem {
     #[error(transparent)]
     World(#[from] WorldError),
+    #[error(transparent)]
+    Process(#[from] ProcessError),
     #[error(transparent)]
     Observer(#[from] ObserverError),
     #[error(transparent)]
@@ -118,7 +121,7 @@ pub(crate) async fn with_testbed<T>(
     let result = result.await;
     result.map_err(|problem| TestbedError {
         problem: Box::new(problem),
-        logs: world.log_tails(),
+        logs: world.cluster.log_tails(),
     })
 }
 
@@ -128,19 +131,19 @@ impl<'a> Testbed<'a> {
         if fdatasync_us < MIN_FDATASYNC_US {
             return Err(Problem::FsyncTooFast { fdatasync_us });
         }
-        let [load, operator] = match world.callers() {
-            Some([load, operator]) => [with_tls(load)?, with_tls(operator)?],
-            None => [TcpConnector::shared(), TcpConnector::shared()],
+        let load = match world.cluster.certificates() {
+            Some(certificates) => with_tls(certificates.of(LOAD))?,
+            None => TcpConnector::shared(),
         };
-        let observer = Observer::new(world.addresses(), operator.as_ref())?;
+        let observer = Observer::new(world)?;
         observer.wait_until_ready().await?;
-        let mut options = ClientOptions::new(CLUSTER.parse()?, world.addresses().coordinators());
+        let mut options = ClientOptions::new(CLUSTER.parse()?, world.cluster.coordinators());
         if settings.early_answer {
             options.answer_when = AnswerWhen::Decided;
         }
         let payer = Payer {
             client: Client::new(options, load.as_ref())?,
-            banks: banks(world.addresses(), load.as_ref())?,
+            banks: banks(world, load.as_ref())?,
             accounts: AccountRange { count: ACCOUNTS, hot },
         };
         for (bank, channel) in &payer.banks {
@@ -227,14 +230,13 @@ fn with_tls(certificate: PathBuf) -> Result<Arc<dyn Connector>, CredentialsError
     Ok(Arc::new(TlsConnector::new(credentials, PlainText::Refused)))
 }
 
-fn banks(addresses: &Addresses, connector: &dyn Connector) -> Result<Vec<(ParticipantId, Channel)>, Problem> {
-    let bank = |role: Role| {
+fn banks(world: &World, connector: &dyn Connector) -> Result<Vec<(ParticipantId, Channel)>, Problem> {
+    let bank = |(role, address): (Role, &str)| {
         let name: ParticipantId = role.to_string().parse()?;
-        let channel = connector.participant_channel(&name, &addresses.of(role))?;
+        let channel = connector.participant_channel(&name, address)?;
         Ok((name, channel))
     };
-    let banks = addresses.roles().filter(|role| matches!(role, Role::Bank(_)));
-    banks.map(bank).collect()
+    world.banks().map(bank).collect()
 }
 
 fn bank_failed(bank: &ParticipantId, status: Status) -> Problem {

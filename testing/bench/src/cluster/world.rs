@@ -9,8 +9,7 @@ use serde::Serialize;
 use tempfile::TempDir;
 use thiserror::Error;
 use unanimo_harness::{
-    Certificates, CertificatesError, NodeConfig, PortBlock, ProcessError, Processes, Program,
-    coordinator_arguments, participant_arguments,
+    CertificatesError, Cluster, ClusterError, ClusterOptions, ProcessError, participant_arguments,
 };
 
 use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
@@ -18,8 +17,6 @@ use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
 pub(crate) const CLUSTER: &str = "bench";
 /// The name of the load generator's process, in its certificate and in the results.
 pub(crate) const LOAD: &str = "load";
-/// Maximum number of coordinator nodes.
-const MAX_NODES: u16 = 5;
 /// Maximum number of banks.
 pub const MAX_MEMBERS: u16 = 10;
 
@@ -57,7 +54,7 @@ impl Size {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Role {
     /// A coordinator node, by its id.
-    Coordinator(u16),
+    Coordinator(u64),
     /// A bank, numbered from 0.
     Bank(u16),
 }
@@ -71,58 +68,18 @@ impl fmt::Display for Role {
     }
 }
 
-/// The addresses of all processes.
-#[derive(Debug)]
-pub(crate) struct Addresses {
-    ports: PortBlock,
-    size: Size,
-}
-
-impl Addresses {
-    /// All processes of this cluster.
-    pub(crate) fn roles(&self) -> impl Iterator<Item = Role> + use<> {
-        (1..=self.size.nodes)
-            .map(Role::Coordinator)
-            .chain((0..self.size.members).map(Role::Bank))
-    }
-
-    /// The address of a process, as `host:port`.
-    pub(crate) fn of(&self, role: Role) -> String {
-        self.ports.address(match role {
-            Role::Coordinator(node) => node - 1,
-            Role::Bank(bank) => 2 * MAX_NODES + bank,
-        })
-    }
-
-    /// The address of a process's probe. A bank serves the probe at its main address.
-    pub(crate) fn probe(&self, role: Role) -> String {
-        match role {
-            Role::Coordinator(node) => self.ports.address(MAX_NODES + node - 1),
-            Role::Bank(_) => self.of(role),
-        }
-    }
-
-    pub(crate) fn coordinators(&self) -> Vec<String> {
-        (1..=self.size.nodes)
-            .map(|node| self.of(Role::Coordinator(node)))
-            .collect()
-    }
-}
-
-/// Owns the processes of a cluster. Dropping it kills them, waits for their exit, and removes their data.
+/// The processes of a measurement. Dropping it kills them, waits for their exit, and removes their data.
 pub(crate) struct World {
     // Dropped before the folder, so that no process writes into it during the removal.
-    processes: Processes<Role>,
+    pub(crate) cluster: Cluster<Role>,
     /// One database server for each bank; empty if the banks use no database.
     databases: Vec<DatabaseServer>,
-    adapter: AdapterSettings,
-    addresses: Addresses,
-    /// `None` if the cluster runs without TLS.
-    certificates: Option<Certificates>,
+    /// Where each process serves its probe. For a bank that is its only address.
+    probes: BTreeMap<Role, String>,
     folder: TempDir,
 }
 
-/// The cluster could not be set up, or a process could not be started or killed.
+/// The cluster could not be set up, or a process could not be started.
 #[derive(Debug, Error)]
 pub(crate) enum WorldError {
     #[error("cannot create a folder in {}: {source}", parent.display())]
@@ -131,6 +88,8 @@ pub(crate) enum WorldError {
         parent: PathBuf,
         source: io::Error,
     },
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
     #[error(transparent)]
     Process(#[from] ProcessError),
     #[error(transparent)]
@@ -153,43 +112,75 @@ pub(crate) fn new_folder(parent: &Path) -> Result<TempDir, WorldError> {
 impl World {
     /// Starts all processes with their data in a new folder.
     pub(crate) async fn start(settings: &ClusterSettings, size: Size) -> Result<Self, WorldError> {
-        let folder = new_folder(&settings.folder)?;
-        let ports = PortBlock::claim().map_err(ProcessError::from)?;
-        let certificates = match settings.tls {
-            true => Some(make_certificates(folder.path(), size)?),
-            false => None,
-        };
-        let mut world = Self {
-            processes: Processes::new(folder.path()),
-            databases: settings
-                .storage
-                .start_servers(folder.path(), size.members)
-                .await?,
-            adapter: settings.adapter,
-            addresses: Addresses { ports, size },
-            certificates,
-            folder,
-        };
-        for role in world.addresses.roles() {
-            let program = Program {
-                executable: settings.executable.clone(),
-                arguments: world.arguments(role)?,
-            };
-            world.processes.set_program(role, program);
-            world.processes.start(role)?;
+        let mut world = Self::new(settings, size)?;
+        world.databases = settings
+            .storage
+            .start_servers(world.folder(), size.members)
+            .await?;
+        world.cluster.start_nodes()?;
+        for bank in 0..size.members {
+            world.start_bank(bank, settings.adapter)?;
+        }
+        if let Some(certificates) = world.cluster.certificates() {
+            certificates.add_client(LOAD)?;
         }
         Ok(world)
     }
 
-    pub(crate) fn addresses(&self) -> &Addresses {
-        &self.addresses
+    /// Reserves the addresses, and starts nothing.
+    fn new(settings: &ClusterSettings, size: Size) -> Result<Self, WorldError> {
+        let folder = new_folder(&settings.folder)?;
+        let options = ClusterOptions {
+            nodes: size.nodes.into(),
+            tls: settings.tls,
+            ..ClusterOptions::new(CLUSTER, &settings.executable)
+        };
+        let mut cluster = Cluster::new(folder.path(), options, Role::Coordinator)?;
+        let mut probes = BTreeMap::new();
+        for node in cluster.nodes() {
+            let probe = cluster.reserve_address()?;
+            cluster.node_mut(node).arguments = vec!["--probe".to_owned(), probe.clone()];
+            probes.insert(Role::Coordinator(node), probe);
+        }
+        for bank in 0..size.members {
+            probes.insert(Role::Bank(bank), cluster.reserve_address()?);
+        }
+        Ok(Self {
+            cluster,
+            databases: Vec::new(),
+            probes,
+            folder,
+        })
     }
 
-    /// The folders with the certificates of the load generator and of an operator; `None` if the cluster runs
-    /// without TLS.
-    pub(crate) fn callers(&self) -> Option<[PathBuf; 2]> {
-        let certificates = self.certificates.as_ref()?;
-        Some([certificates.of(LOAD), certificates.of_operator()])
+    fn start_bank(&mut self, bank: u16, adapter: AdapterSettings) -> Result<(), WorldError> {
+        let role = Role::Bank(bank);
+        let (name, data) = (role.to_string(), self.cluster.data(role));
+        let (listen, coordinators) = (&self.probes[&role], self.cluster.coordinators());
+        let mut arguments = participant_arguments("bank", &name, listen, &coordinators, &data);
+        arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
+        if let Some(certificates) = self.cluster.certificates() {
+            certificates.add_participant(&name)?;
+            let folder = certificates.of(&name).display().to_string();
+            arguments.extend(["--certificates".to_owned(), folder]);
+        }
+        if let Some(server) = self.databases.get(usize::from(bank)) {
+            arguments.extend(server.arguments());
+            arguments.extend(adapter.arguments());
+        }
+        Ok(self.cluster.start_service(role, arguments)?)
+    }
+
+    /// Each process with the address of its probe.
+    pub(crate) fn probes(&self) -> impl Iterator<Item = (Role, &str)> {
+        self.probes
+            .iter()
+            .map(|(role, address)| (*role, address.as_str()))
+    }
+
+    /// Each bank with its address.
+    pub(crate) fn banks(&self) -> impl Iterator<Item = (Role, &str)> {
+        self.probes().filter(|(role, _)| matches!(role, Role::Bank(_)))
     }
 
     /// The folder with all data.
@@ -198,11 +189,9 @@ impl World {
     }
 
     /// The ids of the running processes.
-    pub(crate) fn processes(&self) -> BTreeMap<Role, u32> {
-        let roles = self.addresses.roles();
-        roles
-            .filter_map(|role| Some((role, self.processes.id(role)?)))
-            .collect()
+    pub(crate) fn processes(&self) -> impl Iterator<Item = (Role, u32)> {
+        self.probes()
+            .filter_map(|(role, _)| Some((role, self.cluster.id(role)?)))
     }
 
     /// The process ids of the banks' database servers; empty if the banks use no database.
@@ -210,66 +199,6 @@ impl World {
         let servers = (0..).zip(&self.databases);
         servers.filter_map(|(bank, server)| Some((Role::Bank(bank), server.process()?)))
     }
-
-    /// Sends SIGKILL and waits for the exit.
-    pub(crate) fn kill(&mut self, role: Role) -> Result<(), WorldError> {
-        Ok(self.processes.kill(role)?)
-    }
-
-    /// Restarts a killed process with its data.
-    pub(crate) fn restart(&mut self, role: Role) -> Result<(), WorldError> {
-        Ok(self.processes.start(role)?)
-    }
-
-    /// The last lines of every log.
-    pub(crate) fn log_tails(&self) -> String {
-        self.processes.log_tails()
-    }
-
-    fn arguments(&self, role: Role) -> Result<Vec<String>, ProcessError> {
-        let (data, listen) = (self.processes.data(role), self.addresses.of(role));
-        let (coordinators, certificates) = (self.addresses.coordinators(), self.certificates.as_ref());
-        Ok(match role {
-            Role::Coordinator(node) => {
-                let config = NodeConfig {
-                    cluster: CLUSTER,
-                    node: node.into(),
-                    listen: &listen,
-                    data: &data,
-                    peers: (1..).zip(coordinators).collect(),
-                    settings: certificates
-                        .map(|certificates| certificates.settings(node.into()))
-                        .unwrap_or_default(),
-                };
-                let mut arguments = coordinator_arguments(&self.processes.write_config(role, config)?);
-                arguments.extend(["--probe".to_owned(), self.addresses.probe(role)]);
-                arguments
-            }
-            Role::Bank(bank) => {
-                let name = role.to_string();
-                let mut arguments = participant_arguments("bank", &name, &listen, &coordinators, &data);
-                arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
-                if let Some(certificates) = certificates {
-                    let folder = certificates.of(&name).display().to_string();
-                    arguments.extend(["--certificates".to_owned(), folder]);
-                }
-                if let Some(server) = self.databases.get(usize::from(bank)) {
-                    arguments.extend(server.arguments());
-                    arguments.extend(self.adapter.arguments());
-                }
-                arguments
-            }
-        })
-    }
-}
-
-fn make_certificates(folder: &Path, size: Size) -> Result<Certificates, CertificatesError> {
-    let certificates = Certificates::make(folder.join("certificates"), CLUSTER, size.nodes.into())?;
-    for bank in 0..size.members {
-        certificates.add_participant(&Role::Bank(bank).to_string())?;
-    }
-    certificates.add_client(LOAD)?;
-    Ok(certificates)
 }
 
 #[cfg(test)]
@@ -280,19 +209,21 @@ mod tests {
 
     #[test]
     fn all_servers_have_different_addresses() {
-        let addresses = Addresses {
-            ports: PortBlock::claim().unwrap(),
-            size: Size {
-                nodes: MAX_NODES,
-                members: MAX_MEMBERS,
-            },
+        let settings = ClusterSettings {
+            executable: "bench".into(),
+            folder: std::env::temp_dir(),
+            storage: Storage::Journal,
+            adapter: AdapterSettings::default(),
+            tls: false,
+            early_answer: false,
         };
-        let probes = (1..=MAX_NODES).map(|node| addresses.probe(Role::Coordinator(node)));
-        let all: BTreeSet<String> = addresses
-            .roles()
-            .map(|role| addresses.of(role))
-            .chain(probes)
-            .collect();
-        assert_eq!(all.len(), usize::from(2 * MAX_NODES + MAX_MEMBERS));
+        let size = Size {
+            nodes: 5,
+            members: MAX_MEMBERS,
+        };
+        let world = World::new(&settings, size).unwrap();
+        let probes = world.probes().map(|(_, address)| address.to_owned());
+        let all: BTreeSet<String> = probes.chain(world.cluster.coordinators()).collect();
+        assert_eq!(all.len(), usize::from(2 * size.nodes + size.members));
     }
 }

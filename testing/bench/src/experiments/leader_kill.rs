@@ -106,15 +106,15 @@ async fn kill_leaders(
     for kill in 0..kills {
         sleep_until(started + WARM_UP + KILL_INTERVAL * kill).await;
         let leader = testbed.observer.wait_for_leader().await?.node;
-        let role = Role::Coordinator(leader as u16);
+        let role = Role::Coordinator(leader);
         let at = Instant::now();
-        testbed.world.kill(role)?;
+        testbed.world.cluster.kill(role)?;
         testbed.observer.wait_for_leader().await?;
         outages.push(Outage {
             at,
             over: Instant::now(),
         });
-        testbed.world.restart(role)?;
+        testbed.world.cluster.start(role)?;
     }
     Ok(outages)
 }
