@@ -1,4 +1,5 @@
-//! The bank on PostgreSQL: the operations of [`Bank`](reference_bank::bank::Bank) as SQL. `postgres.sql` has its tables.
+//! The bank on PostgreSQL: the operations of [`Bank`](reference_bank::bank::Bank) as SQL. `postgres.sql` has
+//! its tables.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -10,8 +10,8 @@ use unanimo_harness::EventLog;
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_transport::{Clock as _, SystemClock};
 
-/// Decorator that records each promise in the format of the [decision log](super::decision_log), with the time
-/// just before the journal recorded the promise.
+/// Decorator that records each promise in the format of the [decision log](super::decision_log), with the
+/// time just before the journal recorded the promise.
 pub(crate) struct PromiseLog {
     inner: Arc<dyn SharedJournal>,
     promises: Arc<EventLog>,
