@@ -5,7 +5,6 @@ use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,11 +12,11 @@ use reference_bank::wire::GetStatisticsRequest;
 use reference_bank::wire::bank_client::BankClient;
 use serde_json::Value;
 use tempfile::TempDir;
+use unanimo_harness::{eventually_blocking, wait_until_blocking};
 
 use crate::{program, run, stderr, stdout};
 
 /// Timeout of each wait. A debug build on a busy machine needs a fraction of it.
-const TIMEOUT: Duration = Duration::from_secs(120);
 /// Three coordinators and two banks.
 const PROCESSES: usize = 5;
 
@@ -39,15 +38,6 @@ fn children_with(folder: &Path) -> Vec<i32> {
     processes.filter(has_folder).collect()
 }
 
-/// Polls until the condition holds.
-fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Starts a long run, and waits until it is under load.
 fn start_under_load(folder: &Path) -> (Child, BufReader<std::process::ChildStderr>) {
     let mut run = program()
@@ -63,8 +53,8 @@ fn start_under_load(folder: &Path) -> (Child, BufReader<std::process::ChildStder
         .spawn()
         .unwrap();
     let errors = BufReader::new(run.stderr.take().unwrap());
-    until("all processes run", || children_with(folder).len() == PROCESSES);
-    until("transfers commit", || committed(folder) > 0);
+    wait_until_blocking("all processes run", || children_with(folder).len() == PROCESSES);
+    wait_until_blocking("transfers commit", || committed(folder) > 0);
     (run, errors)
 }
 
@@ -95,17 +85,7 @@ fn rest_of(errors: BufReader<std::process::ChildStderr>) -> String {
 
 /// Waits for the program's exit, with a timeout.
 fn exit_code(run: &mut Child) -> Option<i32> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(status) = run.try_wait().unwrap() {
-            return status.code();
-        }
-        assert!(
-            Instant::now() < deadline,
-            "timed out waiting for the program's exit"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    eventually_blocking("the program's exit", || run.try_wait().unwrap()).code()
 }
 
 #[test]
@@ -324,7 +304,7 @@ fn no_process_outlives_a_program_that_is_killed() {
     let (mut run, _errors) = start_under_load(folder.path());
     run.kill().unwrap();
     run.wait().unwrap();
-    until("all processes have exited", || {
+    wait_until_blocking("all processes have exited", || {
         children_with(folder.path()).is_empty()
     });
 }
