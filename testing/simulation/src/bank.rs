@@ -1,5 +1,8 @@
 //! The resource manager: one account. Held money is unavailable to other transactions, and each commit is
 //! applied once.
+//!
+//! It is not the reference bank of `examples/bank-transfer`, which is asynchronous and writes to a real disk.
+//! Here each call is a step of the event loop, and the schedule decides which changes a crash loses.
 
 use std::collections::{BTreeMap, BTreeSet};
 

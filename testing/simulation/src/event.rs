@@ -3,7 +3,6 @@
 mod command_line;
 mod line;
 mod message_line;
-mod names;
 
 use unanimo_core::table::{Command, CommandResult, DecisionRecord};
 use unanimo_core::{
@@ -18,7 +17,7 @@ use crate::node::Node;
 use crate::schedule::{Fate, FaultKind, Time};
 
 use line::Line;
-pub(crate) use names::Names;
+pub(crate) use line::Names;
 
 /// The result of an initiator's call.
 #[derive(Clone, Debug, PartialEq, Eq)]

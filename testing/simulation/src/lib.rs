@@ -1,25 +1,37 @@
-//! Deterministic simulation of the whole protocol: coordinators, participants, initiators and faults in one
-//! process, in simulated time, reproducible from a seed.
+//! An internal test rig: a deterministic simulation of the protocol.
 //!
-//! The state machines are the production ones of `unanimo-core`. Around them are models: a small Raft in
-//! place of openraft (`log`), the drivers of the coordinator and the participant (`coordinator`,
-//! `participant`), a journal that loses unsynced records (`journal`), a resource manager whose money is
-//! conserved (`bank`), and initiators that retry (`initiator`). The state of these nodes is in `state`, and
-//! `world` has the event queue and the network. A run has no threads, sockets or real clocks; time jumps from
-//! event to event, so a simulated minute takes a few milliseconds.
+//! A bug in a commit protocol often needs a crash at one particular step, together with a late message. Real
+//! processes rarely get there, and do not get there twice. This crate runs coordinators, participants,
+//! initiators and their faults in one thread, from a seed. Time jumps from event to event, so a simulated
+//! minute takes a few milliseconds, and a seed always gives the same run.
 //!
-//! A run is a function of its `schedule`, which is data: it is drawn from a seed or read from a script. A
-//! schedule that violates a rule is shrunk by removing parts of it (`shrink`). The rules R1-R14 are checked
-//! after every step (`invariants`); at the end the faults stop, and everything has to finish. `counters` are
-//! the situations that have to occur: a large set of runs fails if one of them stays at zero.
+//! # What is real
 //!
-//! The simulation complements the tests of `core/tests`, which have neither time nor drivers: their scripts
-//! choose every step, so that each transition of the state machines can be repeated by hand. In the
-//! simulation, drivers with timers run over a log that lags, loses entries and changes leaders. Both test the
-//! same state machines, with the same names and the same transcript format. The two harnesses share no code,
-//! because `core` depends on nothing in the workspace, not even in tests.
+//! The state machines are the shipped ones of `unanimo-core`. Everything around them is a model:
 //!
-//! `testing/simulation/README.md` explains the output, and what is not covered.
+//! - `coordinator`, `participant` and `initiator` stand in for the drivers and the client library. `state`
+//!   has their data.
+//! - `log` is a small Raft, in place of openraft.
+//! - `journal` loses unsynced records in a crash, and `bank` is a resource manager with one account.
+//! - `world` has the event queue, the network and the faults.
+//!
+//! So the simulator cannot find a bug in the shipped drivers; `testing/full-stack` runs those. The scripts in
+//! `core/tests` test the same state machines without time or drivers, one chosen step after another. They
+//! write the same kind of transcript, but share no code with this crate, because `core` depends on nothing in
+//! the workspace.
+//!
+//! # A run
+//!
+//! 1. The seed draws a `schedule`: the requests, the faults, and all sizes and times. A script may give one
+//!    instead.
+//! 2. After every step, `invariants` checks the rules R1 to R14.
+//! 3. The faults stop, and every transaction has to finish.
+//!
+//! If a rule is violated, `runner` shrinks the schedule to a small one that violates it, too. A set of runs
+//! can also pass because nothing interesting happened. So `counters` lists the situations that have to occur,
+//! and a large set fails if one of them never does.
+//!
+//! `testing/simulation/README.md` has the commands, explains the output, and lists what is not covered.
 
 mod bank;
 mod coordinator;
@@ -43,5 +55,5 @@ mod world;
 
 pub use observer::BrokenInvariant;
 pub use runner::command::{MutantsArguments, SimulateArguments};
-pub use runner::script::{ScriptError, replay};
+pub use runner::run::{ScriptError, replay};
 pub use runner::set::{Report, simulate};

@@ -1,4 +1,4 @@
-//! The `unanimo-simulate` command: see the readme.
+//! The `unanimo-simulate` command: see `testing/simulation/README.md`.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;

@@ -1,17 +1,24 @@
-//! A coordinator node. Its rules are those of [`unanimo_core::coordinator`]; this module executes their steps
-//! in simulated time, with a model of the log in place of Raft.
+//! A simulated coordinator node.
+//!
+//! The shipped coordinator asks the rules of [`unanimo_core::coordinator`] what to do, and does it with
+//! tasks, sockets and Raft. This module asks the same rules, and does it with timers, messages and the model
+//! in `log`. Where the shipped code awaits a proposal or a read barrier, this one stores a [`Continuation`],
+//! which runs when the log has a result.
+//!
+//! A node acts on three things: a timer, a message, and such a result. This file passes each to the module
+//! that handles it.
 
 mod inquiry;
 mod leading;
 mod requests;
 mod retention;
-mod rules;
 mod run;
 
 use std::time::Duration;
 
-use unanimo_core::TransactionPhase;
-use unanimo_core::coordinator::Freshness;
+use unanimo_core::coordinator::{Freshness, Refusal};
+use unanimo_core::table::DecisionTable;
+use unanimo_core::{Limits, Timestamp, TransactionId, TransactionPhase};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
@@ -123,6 +130,15 @@ impl World {
         }
     }
 
+    fn rules(&self, node_index: usize) -> Rules<'_> {
+        let node = &self.coordinators[node_index];
+        Rules {
+            node,
+            future_tolerance: Duration::from_millis(self.knobs.tolerance_ms),
+            majority_time: node.driver.time.majority_time(self.monotonic(node_index)),
+        }
+    }
+
     fn answer_caller(&mut self, node_index: usize, caller: &Caller, answer: CoordinatorReply) {
         let (me, call) = (Node::Coordinator(node_index as u8), caller.call);
         self.reply(me, caller.sender, Message::Answered { call, answer });
@@ -134,5 +150,37 @@ impl World {
 
     pub(crate) fn leads(&self, node_index: usize) -> bool {
         matches!(self.coordinators[node_index].replica.role, Role::Leader(_))
+    }
+}
+
+/// A read-only view of a node's state, for the rules of [`unanimo_core::coordinator`].
+struct Rules<'a> {
+    node: &'a Coordinator,
+    future_tolerance: Duration,
+    majority_time: Option<Timestamp>,
+}
+
+impl unanimo_core::coordinator::Node for Rules<'_> {
+    type Table = DecisionTable;
+    type Error = Refusal;
+
+    fn table(&self) -> &DecisionTable {
+        &self.node.replica.table
+    }
+
+    fn is_active(&self, transaction: TransactionId) -> bool {
+        self.node.driver.runs.contains_key(&transaction)
+    }
+
+    fn limits(&self) -> Limits {
+        Limits::default()
+    }
+
+    fn future_tolerance(&self) -> Duration {
+        self.future_tolerance
+    }
+
+    fn majority_time(&self) -> Option<Timestamp> {
+        self.majority_time
     }
 }

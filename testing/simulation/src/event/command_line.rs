@@ -5,7 +5,7 @@ use std::fmt;
 use unanimo_core::TransactionId;
 use unanimo_core::table::Command;
 
-use super::names::Names;
+use super::line::Names;
 
 /// Formats the command of an entry.
 pub(super) struct CommandLine<'a> {

@@ -7,7 +7,7 @@ use unanimo_core::table::Witness;
 use unanimo_core::{BranchInput, Operation, RequestHash, TransactionId};
 
 use super::command_line::CommandLine;
-use super::names::Names;
+use super::line::Names;
 use crate::log_message::LogMessage;
 use crate::message::{CoordinatorReply, CoordinatorRequest, InquiryAnswer, Message, Reply};
 

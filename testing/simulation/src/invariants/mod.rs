@@ -1,14 +1,31 @@
-//! The rules as named invariants, one per file. They observe the events of all nodes in order, and rely on no
-//! state of the code under test.
+//! The rules of the protocol, as invariants that are checked after every step of a run.
+//!
+//! A check that read the state of the code under test would share its mistakes. So an invariant sees only
+//! events: a message was sent, a record became durable, a node crashed. [`History`] collects the facts that
+//! several invariants need, such as the first decision of each transaction. The first event that violates an
+//! invariant ends the run.
+//!
+//! | Rule | File |
+//! |---|---|
+//! | R1, R2, R5; R4 at the leader | `cluster/decisions.rs` |
+//! | R3; R4 at a participant | `branches.rs` |
+//! | R6 | `cluster/takeover.rs` |
+//! | R7, R8 | `cluster/retention.rs` |
+//! | R9, atomicity, conservation of money | `effects.rs` |
+//! | R10, R14, false alarms, progress | `processes.rs` |
+//! | R11 | `cluster/identity.rs` |
+//! | R12, R13 | `initiators.rs`, `definite_answers.rs` |
+//! | the guarantees of Raft | `cluster/log.rs` |
+//!
+//! An invariant that cannot fail proves nothing, so `tests.rs` shows each of them a violation.
 
-mod alarm;
 mod branches;
 mod cluster;
-mod fail_stop;
+mod definite_answers;
+mod effects;
 mod history;
 mod initiators;
-mod limits;
-mod progress;
+mod processes;
 
 use crate::event::Event;
 use crate::schedule::Time;
@@ -61,26 +78,26 @@ macro_rules! invariants {
 
 invariants! {
     log: cluster::log::Log,
-    one_decision: cluster::one_decision::OneDecision,
-    write_ahead_decision: cluster::write_ahead_decision::WriteAheadDecision,
-    promise: branches::promise::Promise,
-    tombstone: branches::tombstone::Tombstone,
-    final_no: cluster::final_no::FinalNo,
-    presumed_abort: cluster::presumed_abort::PresumedAbort,
+    one_decision: cluster::decisions::OneDecision,
+    write_ahead_decision: cluster::decisions::WriteAheadDecision,
+    promise: branches::Promise,
+    tombstone: branches::Tombstone,
+    final_no: cluster::decisions::FinalNo,
+    presumed_abort: cluster::decisions::PresumedAbort,
     takeover: cluster::takeover::Takeover,
-    closing: cluster::closing::RetentionWindow,
-    time: cluster::time::ClusterTimeRate,
-    alarm: alarm::Alarm,
-    exactly_once: branches::exactly_once::ExactlyOnce,
-    fail_stop: fail_stop::FailStop,
+    closing: cluster::retention::RetentionWindow,
+    time: cluster::retention::ClusterTimeRate,
+    alarm: processes::Alarm,
+    exactly_once: effects::ExactlyOnce,
+    fail_stop: processes::FailStop,
     identity: cluster::identity::Identity,
-    idempotent: initiators::idempotent::IdempotentInitiators,
-    definite: initiators::definite::DefiniteAnswers,
-    registered: initiators::known_participants::RegisteredMembers,
-    bounded: limits::Bounds,
-    atomicity: branches::atomicity::Atomicity,
-    conservation: branches::conservation::Conservation,
-    progress: progress::Progress,
+    idempotent: initiators::IdempotentInitiators,
+    definite: definite_answers::DefiniteAnswers,
+    registered: initiators::RegisteredMembers,
+    bounded: processes::Bounds,
+    atomicity: effects::Atomicity,
+    conservation: effects::Conservation,
+    progress: processes::Progress,
 }
 
 #[cfg(test)]

@@ -5,14 +5,16 @@
 //! After every step the invariants check that the model keeps Raft's guarantees; see
 //! [`invariants::cluster::log`](crate::invariants).
 
-mod coverage;
 mod election;
 mod replication;
 
-use unanimo_core::table::CommandResult;
+use unanimo_core::RequestHash;
+use unanimo_core::table::{Command, CommandResult, DecisionRecord};
 
-use crate::log_message::LogMessage;
+use crate::counters::Sometimes;
+use crate::log_message::{Entry, LogMessage};
 use crate::node::Sender;
+use crate::observer::Observer;
 use crate::world::World;
 
 /// The result of a proposal or a read barrier.
@@ -46,5 +48,53 @@ impl World {
                 snapshot,
             } => self.receive_snapshot(node_index, from, (term, round), snapshot),
         }
+    }
+}
+
+fn count_forgotten(observer: &mut Observer, record: &DecisionRecord) {
+    observer.sometimes(if record.decision.is_commit() {
+        Sometimes::CommitForgotten
+    } else {
+        Sometimes::AbortForgotten
+    });
+}
+
+/// Raises the coverage counters when an entry is first applied, without an effect on the run. `before` is the
+/// record that the table held before the entry.
+fn count_applied(
+    observer: &mut Observer,
+    entry: &Entry,
+    applied: Option<&CommandResult>,
+    before: Option<&DecisionRecord>,
+) {
+    match (&entry.command, applied) {
+        (Some(Command::Decide(proposal)), Some(CommandResult::Decided(record))) => match before {
+            None => {
+                observer.sometimes(if record.decision.is_commit() {
+                    Sometimes::Committed
+                } else {
+                    Sometimes::Aborted
+                });
+                if record.request_hash == RequestHash::NONE {
+                    observer.sometimes(Sometimes::AbortRecordedWithoutMembers);
+                }
+                if record.decision.is_commit() && record.unacknowledged.is_empty() {
+                    observer.sometimes(Sometimes::OnlyRead);
+                }
+            }
+            Some(_) => {
+                // Both proposals come from the same leader, because a new leader applies all earlier
+                // decisions before it starts transactions.
+                observer.sometimes(Sometimes::SecondDecisionFoundTheFirst);
+                if proposal.decision.is_commit() && !record.decision.is_commit() {
+                    observer.sometimes(Sometimes::CommitLostItsRace);
+                }
+            }
+        },
+        (Some(Command::Decide(_)), Some(CommandResult::Superseded { .. })) => {
+            observer.sometimes(Sometimes::VotesSuperseded);
+        }
+        (Some(Command::Release { .. }), _) => observer.sometimes(Sometimes::KeyReleased),
+        _ => {}
     }
 }

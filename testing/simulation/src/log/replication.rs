@@ -4,8 +4,7 @@ use std::rc::Rc;
 
 use unanimo_core::table::{Command, View as _};
 
-use super::LogResult;
-use super::coverage::{count_applied, count_forgotten};
+use super::{LogResult, count_applied, count_forgotten};
 use crate::counters::Sometimes;
 use crate::event::Event;
 use crate::log_message::{Append, Entry, LogMessage, Snapshot};

@@ -1,9 +1,15 @@
-//! Journal writes and syncs of a participant. A failed sync stops it (R10).
+//! A participant's journal: writes, syncs, and the release of old records.
+//!
+//! A failed sync stops the participant (R10). To forget closed transactions (R7), it first makes the
+//! watermark durable. Only then does it drop the finished branches below the watermark, and release the start
+//! of the journal.
 
+use unanimo_core::participant::DurableWatermark;
 use unanimo_core::{BranchInput, Position, Record, TransactionId};
 
 use crate::event::Event;
 use crate::node::Node;
+use crate::schedule::MS;
 use crate::world::{Timer, World};
 
 impl World {
@@ -83,5 +89,34 @@ impl World {
             self.step_branch(node_index, id, BranchInput::Recorded, None);
         }
         self.sync(node_index);
+    }
+
+    /// If the watermark has risen and the cluster has registered this generation, makes the watermark
+    /// durable. Schedules the next check.
+    pub(super) fn forget(&mut self, node_index: usize) {
+        let node = &self.participants[node_index];
+        let rises = node.watermark > node.durable.state.watermark();
+        if let Some(below) = node.watermark.below().filter(|_| rises && node.is_registered) {
+            let record = Record::Closed {
+                cluster: self.cluster.clone(),
+                generation: node.start.generation,
+                identity: None,
+                below,
+            };
+            self.write(node_index, record, true);
+        }
+        let delay = self.knobs.forget_pause_ms * MS;
+        self.set_timer(Node::Participant(node_index as u8), delay, Timer::Forget);
+    }
+
+    pub(super) fn forget_closed(&mut self, node_index: usize, closed: DurableWatermark) {
+        let (at, below) = (node_index as u8, closed.below);
+        self.observer.record_event(&Event::Closed { at, below });
+        let node = &mut self.participants[node_index];
+        node.branches
+            .retain(|id, entry| *id >= below || !entry.branch.is_finished());
+        let needed = node.durable.retention.first_needed(below);
+        let journal = &mut node.disks.used.journal;
+        journal.release_before(closed.release_before(needed).0);
     }
 }

@@ -1,10 +1,13 @@
-//! A simulated participant: a model of the [`Branch`](unanimo_core::Branch) driver in `participant/src`, with
-//! a journal and a resource manager that lose unsynced state in a crash.
+//! A simulated participant.
+//!
+//! Each transaction at a participant is a [`Branch`](unanimo_core::Branch), the shipped state machine. This
+//! module stands in for its driver in `participant/src`: it passes inputs to a branch one at a time, and
+//! executes the effects in order. The participant may crash after any effect. Its journal and its resource
+//! manager then lose what was not synced, and `recovery` rebuilds the branches from the rest.
 
 mod branches;
 mod disk;
 mod effects;
-mod forgetting;
 mod inquiry;
 mod recovery;
 

@@ -10,8 +10,7 @@ use clap::Args;
 use super::mutants;
 use super::set::{Report, simulate};
 use super::shrink::Shrinker;
-use crate::runner::run::{TranscriptFormat, run};
-use crate::runner::script;
+use crate::runner::run::{TranscriptFormat, read_script, run, write_script};
 use crate::schedule::{Schedule, draw};
 
 /// Runs the protocol in simulated time with injected faults, and checks the rules after every step.
@@ -78,7 +77,7 @@ impl SimulateArguments {
             mutants::plant(name)?;
         }
         if let Some(path) = &self.script {
-            let schedule = script::read(&std::fs::read_to_string(path)?)?;
+            let schedule = read_script(&std::fs::read_to_string(path)?)?;
             return self.run_one(schedule);
         }
         if let Some(seed) = self.seed {
@@ -132,7 +131,7 @@ impl SimulateArguments {
             }
         }
         let outcome = run(&Rc::new(schedule.clone()), TranscriptFormat::Text);
-        let text = script::write(&schedule, outcome.broken.as_ref(), &outcome.transcript);
+        let text = write_script(&schedule, outcome.broken.as_ref(), &outcome.transcript);
         if let Some(path) = &self.save {
             std::fs::write(path, &text)?;
         }

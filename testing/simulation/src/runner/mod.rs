@@ -4,6 +4,5 @@
 pub(crate) mod command;
 pub(crate) mod mutants;
 pub(crate) mod run;
-pub(crate) mod script;
 pub(crate) mod set;
 pub(crate) mod shrink;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::counters::{Counters, FaultCounter, Sometimes};
 use crate::observer::BrokenInvariant;
-use crate::runner::run::{Outcome, TranscriptFormat, run};
+use crate::runner::run::{RunResult, TranscriptFormat, run};
 use crate::schedule::draw;
 
 /// Minimum number of runs for which a counter at zero is an error.
@@ -39,7 +39,7 @@ pub struct Report {
 }
 
 impl Report {
-    fn add(&mut self, seed: u64, outcome: Outcome, with_hash: bool) {
+    fn add(&mut self, seed: u64, outcome: RunResult, with_hash: bool) {
         self.seeds += 1;
         self.simulated_us += outcome.simulated_us;
         self.transactions += outcome.transactions;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use crate::node::Node;
 use crate::observer::BrokenInvariant;
-use crate::runner::run::{Outcome, TranscriptFormat, run};
+use crate::runner::run::{RunResult, TranscriptFormat, run};
 use crate::schedule::{Fates, FaultKind, Knobs, Schedule};
 
 /// Maximum number of runs. The result is small enough to read by then.
@@ -40,7 +40,7 @@ impl Shrinker {
     }
 
     /// Replaces drawn fates by the recorded ones.
-    fn list_fates(&mut self, outcome: &Outcome) {
+    fn list_fates(&mut self, outcome: &RunResult) {
         let listed: BTreeMap<_, _> = outcome.fates.iter().copied().collect();
         let defaults = Knobs::default();
         let knobs = Knobs {

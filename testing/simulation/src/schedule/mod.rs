@@ -1,5 +1,14 @@
-//! The schedule of a run as data: sizes and times, the requests of initiators, and the faults. A run is a
-//! function of its schedule.
+//! The schedule: all inputs of a run, as data.
+//!
+//! A seed could drive a run directly, but then nobody could read a failing run or make it smaller. So the
+//! seed first draws a [`Schedule`], and the run is a function of that. A schedule has four parts:
+//!
+//! - [`Knobs`]: sizes, times and rates, such as the number of participants.
+//! - [`Work`]: the request of one initiator, and when it starts.
+//! - [`Fault`]: a crash, a cut link or a clock jump, and when it happens.
+//! - [`Fates`]: which messages are lost, duplicated, replayed or delayed.
+//!
+//! `draw` makes a schedule from a seed, and `text` converts it to a script and back.
 
 mod draw;
 mod fate;

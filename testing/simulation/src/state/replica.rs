@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use unanimo_core::table::{ClusterIdentity, Command, DecisionTable, Level, Setting};
 
-use super::continuation::Continuation;
+use super::Continuation;
 use crate::log_message::{Entry, Snapshot};
 use crate::schedule::Time;
 

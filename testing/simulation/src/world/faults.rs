@@ -191,10 +191,10 @@ mod tests {
 
     use super::*;
     use crate::observer::Transcript;
-    use crate::runner::script;
+    use crate::runner::run::read_script;
 
     fn faults_of(script: &str) -> BTreeMap<&'static str, u64> {
-        let schedule = script::read(script).unwrap();
+        let schedule = read_script(script).unwrap();
         let mut world = World::new(Rc::new(schedule), Transcript::Nothing);
         world.run();
         assert_eq!(world.observer.broken, None);
@@ -209,7 +209,7 @@ mod tests {
 fault 1000 slow p1 times=3 for=5000
 fault 2000 slow p1 times=9 for=1000
 ";
-        let mut world = World::new(Rc::new(script::read(script).unwrap()), Transcript::Nothing);
+        let mut world = World::new(Rc::new(read_script(script).unwrap()), Transcript::Nothing);
         let node = Node::Participant(0);
         world.inject_fault(0);
         world.inject_fault(1);

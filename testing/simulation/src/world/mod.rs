@@ -1,4 +1,13 @@
 //! The state of a run, and its event loop.
+//!
+//! [`World`] owns every node, the network and a queue of future events. Each step takes the earliest event,
+//! moves the simulated time there, and calls the node that the event is for. The node may send messages and
+//! set timers, which become further events. Nothing else happens between two steps, so a run needs no
+//! threads, and is the same each time.
+//!
+//! The behaviour of the nodes is in `impl World` blocks in `coordinator`, `log`, `participant` and
+//! `initiator`. This folder has what happens to them: `network` delivers messages, `faults`, `crash` and
+//! `clock` disturb them, and `heal` ends the run.
 
 mod clock;
 mod crash;

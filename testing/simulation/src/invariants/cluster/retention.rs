@@ -1,11 +1,5 @@
-//! R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once
-//! its id is closed and every member that prepared has the commit on disk; no transaction with a closed id is
-//! decided or started.
-//!
-//! The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated
-//! time, which no node knows, the watermark does not pass any cluster time that a leader read within the last
-//! window. So an id at or after such a time stays open, regardless of how the clocks have moved. An id that
-//! was behind cluster time when it was generated may be closed sooner.
+//! Invariants of retention: the cluster keeps a transaction for the whole retention window (R7), and no wrong
+//! clock can shorten that window (R8).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +7,26 @@ use std::time::Duration;
 use unanimo_core::table::{Command, CommandResult, Horizon};
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::time::{CATCH_UP_DIVISOR, DRIFT, SLACK_MS};
 use crate::event::{Event, ResourceCall};
 use crate::invariants::{History, Invariant, Verdict};
 use crate::node::{Node, participant_index};
 use crate::schedule::Time;
 
+/// Tolerance for rounding, in milliseconds.
+const SLACK_MS: u64 = 100;
+/// The maximum clock drift is the elapsed time divided by this.
+const DRIFT: u64 = 100;
+/// While it catches up, cluster time gains on real time by at most the elapsed time divided by this.
+const CATCH_UP_DIVISOR: u64 = 64;
+
+/// R7: nothing is closed or forgotten before the retention window has passed; a commit is forgotten only once
+/// its id is closed and every member that prepared has the commit on disk; no transaction with a closed id is
+/// decided or started.
+///
+/// The window is checked twice. In cluster time, the watermark lags by the window plus a margin. In simulated
+/// time, which no node knows, the watermark does not pass any cluster time that a leader read within the last
+/// window. So an id at or after such a time stays open, regardless of how the clocks have moved. An id that
+/// was behind cluster time when it was generated may be closed sooner.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionWindow {
     watermark: Option<TransactionId>,
@@ -146,5 +154,45 @@ fn check_window_in_cluster_time(window: Duration, horizon: &Horizon) -> Verdict 
         Err(format!(
             "watermark lags by {kept_ms} ms, less than the retention window of {window_ms} ms plus its margin"
         ))
+    }
+}
+
+/// R8: cluster time runs at most slightly faster than real time, regardless of the wall clocks.
+#[derive(Debug, Default)]
+pub(crate) struct ClusterTimeRate {
+    /// The first recorded time, and when a leader read it.
+    first: Option<(Timestamp, Time)>,
+    /// Times that leaders read before any was recorded.
+    read: Vec<(Timestamp, Time)>,
+}
+
+impl Invariant for ClusterTimeRate {
+    const NAME: &'static str = "R8 no correctness from clocks";
+
+    fn observe(&mut self, _: &History, event: &Event<'_>, now: Time) -> Verdict {
+        if let Event::TimeRead { time, is_first: true } = event {
+            self.read.push((*time, now));
+        }
+        let Event::Applied {
+            entry, first: true, ..
+        } = event
+        else {
+            return Ok(());
+        };
+        let Some(Command::Advance(horizon)) = &entry.command else {
+            return Ok(());
+        };
+        let read = self.read.iter().find(|(time, _)| *time == horizon.time);
+        let read = read.copied().unwrap_or((horizon.time, now));
+        let (began, at) = *self.first.get_or_insert(read);
+        let passed_ms = (now - at) / 1000;
+        let gained_ms = horizon.time.since(began).as_millis() as u64;
+        if gained_ms <= passed_ms + passed_ms / CATCH_UP_DIVISOR + passed_ms / DRIFT + SLACK_MS {
+            Ok(())
+        } else {
+            Err(format!(
+                "cluster time ran too fast: it advanced by {gained_ms} ms in {passed_ms} ms"
+            ))
+        }
     }
 }

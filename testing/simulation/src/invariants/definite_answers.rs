@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use unanimo_core::table::Command;
 use unanimo_core::{RequestHash, TransactionId};
 
+use super::{History, Invariant, Verdict};
 use crate::event::{Conclusion, Event};
 use crate::idempotency_key::Key;
-use crate::invariants::{History, Invariant, Verdict};
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason};
 use crate::node::Node;
 use crate::schedule::Time;
@@ -48,7 +48,7 @@ struct SubmittedRequest {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct DefiniteAnswers {
+pub(super) struct DefiniteAnswers {
     submitted: BTreeMap<Node, SubmittedRequest>,
     /// The last watermark that each coordinator has applied since it started.
     closed: BTreeMap<Node, TransactionId>,
