@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::Seeds;
-use crate::outcome::Outcome;
 use crate::plan::Fault;
+use crate::run::RunResult;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its
 /// event.
@@ -151,8 +151,8 @@ struct Process {
 #[derive(Debug)]
 pub(crate) enum SeedResult {
     /// The run completed.
-    Ended(Box<Outcome>),
-    /// The process ended without an outcome, or timed out.
+    Ended(Box<RunResult>),
+    /// The process ended without a result, or timed out.
     Crashed(String),
 }
 
@@ -234,9 +234,9 @@ impl Process {
             joined.and_then(Result::ok).unwrap_or_default()
         };
         let (output, errors) = (text(self.output.take()), text(self.errors.take()));
-        let outcome = output.lines().last().map(serde_json::from_str::<Outcome>);
-        self.result = Some(match outcome {
-            Some(Ok(outcome)) => SeedResult::Ended(Box::new(outcome)),
+        let result = output.lines().last().map(serde_json::from_str::<RunResult>);
+        self.result = Some(match result {
+            Some(Ok(result)) => SeedResult::Ended(Box::new(result)),
             Some(Err(_)) | None if timed_out => SeedResult::Crashed(format!("timed out after {TIMEOUT:?}")),
             Some(Err(_)) | None => {
                 let first: String = errors.chars().take(MAX_ERROR_OUTPUT).collect();
@@ -262,10 +262,10 @@ impl Summary {
         let mut hashes = Vec::new();
         for (index, process) in ended.processes.into_iter().enumerate() {
             match process.result {
-                Some(SeedResult::Ended(outcome)) => {
-                    hashes.push(outcome.trace_hash.clone());
+                Some(SeedResult::Ended(result)) => {
+                    hashes.push(result.trace_hash.clone());
                     if index == 0 {
-                        self.add_outcome(*outcome);
+                        self.add_result(*result);
                     }
                 }
                 Some(SeedResult::Crashed(what)) => self.add_violation(seed, "crashed", what),
@@ -278,18 +278,18 @@ impl Summary {
         }
     }
 
-    fn add_outcome(&mut self, outcome: Outcome) {
-        self.simulated_seconds += outcome.simulated_ms as f64 / 1000.0;
-        self.transactions += outcome.transactions;
-        *self.counters.entry("transactions".to_owned()).or_default() += outcome.transactions;
-        for (kind, count) in outcome.faults {
+    fn add_result(&mut self, result: RunResult) {
+        self.simulated_seconds += result.simulated_ms as f64 / 1000.0;
+        self.transactions += result.transactions;
+        *self.counters.entry("transactions".to_owned()).or_default() += result.transactions;
+        for (kind, count) in result.faults {
             *self.faults.entry(kind).or_default() += count;
         }
-        for (name, count) in outcome.counters {
+        for (name, count) in result.counters {
             *self.counters.entry(name).or_default() += count;
         }
-        for violation in outcome.violations {
-            self.add_violation(outcome.seed, &violation.kind, violation.what);
+        for violation in result.violations {
+            self.add_violation(result.seed, &violation.kind, violation.what);
         }
     }
 

@@ -1,4 +1,22 @@
-//! The `unanimo-full-stack` command: see `testing/full-stack/README.md`.
+//! An internal test rig: the shipped coordinator, participant library and client, on a simulated network and
+//! simulated disks.
+//!
+//! The simulator in `testing/simulation` runs only the rules of `unanimo-core`, and the fault tests in
+//! `jepsen-style-tests` cannot repeat a run. This program lies between them. It runs the shipped drivers,
+//! with gRPC and Raft, on one thread, and a seed gives the same run byte for byte. It leaves out TLS, sled,
+//! changes of membership and real kernels.
+//!
+//! A run goes through these modules:
+//!
+//! 1. `plan` draws the sizes, times and faults from the seed.
+//! 2. `run` starts the processes of `cluster` on the clocks, disks and network of `environment`, and injects
+//!    the faults. Participants without a data folder use the simulated `database`.
+//! 3. `decision_observer` checks each decision and each answer at the moment when it happens.
+//! 4. The faults stop, and `run_checker` compares the accounts and the `journals` with what initiators were
+//!    told.
+//!
+//! `notes` collects the trace and the violations. `batch` runs many seeds, and `mutants` runs them with
+//! planted bugs. `testing/full-stack/README.md` has the commands, the faults and the checks.
 
 mod batch;
 mod cluster;
@@ -9,7 +27,6 @@ mod environment;
 mod journals;
 mod mutants;
 mod notes;
-mod outcome;
 mod plan;
 mod run;
 mod run_checker;

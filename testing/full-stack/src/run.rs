@@ -2,22 +2,24 @@
 
 mod testbed;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use self::testbed::Testbed;
 use crate::cluster::hosts::{coordinate, participate};
 use crate::cluster::initiator::{Initiator, Signals};
 use crate::cluster::ledger::Ledger;
-use crate::cluster::observer::observe;
+use crate::cluster::status::observe;
 use crate::decision_observer::DecisionObserver;
 use crate::draw::SeededRng;
 use crate::environment::process_clock;
-use crate::notes::Notes;
-use crate::outcome::Outcome;
+use crate::notes::{Notes, Violation};
 use crate::plan::Plan;
 use crate::run_checker::{OpenItems, RunChecker};
 
@@ -36,7 +38,7 @@ pub(crate) fn run(
     seed: u64,
     print_trace: bool,
     folder: Option<&Path>,
-) -> Result<Outcome, Box<dyn std::error::Error>> {
+) -> Result<RunResult, Box<dyn std::error::Error>> {
     seed_raft(seed);
     std::panic::set_hook(Box::new(|panic| {
         // Prints the panic immediately, because the process may crash during the cleanup.
@@ -49,13 +51,13 @@ pub(crate) fn run(
     let mut run = Run::new(Plan::of(seed), Notes::new(print_trace))?;
     watch_progress(Arc::clone(&run.steps));
     run.run_and_check();
-    let outcome = run.outcome(process_clock::real_monotonic().saturating_sub(started));
+    let result = run.result(process_clock::real_monotonic().saturating_sub(started));
     if let Some(folder) = folder {
         run.checker().write_evidence(folder)?;
     }
     // Skips the destructors: they do not affect the result, and may panic if the run has panicked.
     std::mem::forget(run);
-    Ok(outcome)
+    Ok(result)
 }
 
 /// Watchdog: ends the process if simulated time stops advancing, which happens when a task never yields.
@@ -242,10 +244,10 @@ impl Run {
         }
     }
 
-    fn outcome(&self, wall: Duration) -> Outcome {
+    fn result(&self, wall: Duration) -> RunResult {
         self.testbed.note_all_statistics();
         let (trace_lines, trace_hash) = self.notes.hash();
-        Outcome {
+        RunResult {
             seed: self.plan.seed,
             simulated_ms: self.testbed.elapsed().as_millis() as u64,
             wall_ms: wall.as_millis() as u64,
@@ -257,4 +259,18 @@ impl Run {
             trace_hash,
         }
     }
+}
+
+/// The result of one run, printed as one line of JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RunResult {
+    pub(crate) seed: u64,
+    pub(crate) simulated_ms: u64,
+    pub(crate) wall_ms: u64,
+    pub(crate) transactions: u64,
+    pub(crate) faults: BTreeMap<String, u64>,
+    pub(crate) counters: BTreeMap<String, u64>,
+    pub(crate) violations: Vec<Violation>,
+    pub(crate) trace_lines: u64,
+    pub(crate) trace_hash: String,
 }

@@ -1,6 +1,10 @@
-//! The service of each participant: accounts in a table that loses unsynced changes in a crash. Unlike the
-//! reference bank (`bank-transfer`), it lets the seed choose its pauses and whether it uses group commit. It
-//! also records each time it applies a change, so that the run detects duplicates.
+//! The service of each participant: accounts in a table that loses unsynced changes in a crash.
+//!
+//! This is not the reference bank of `examples/bank-transfer`. That bank shows one correct way to write a
+//! service, and this one has to drive the participant library through several. So the seed chooses the pauses
+//! inside each call, and whether commits are synced singly or in groups. This bank also takes part in the
+//! checks: it reports each decision that it receives, and records each time it applies a change, so that the
+//! run detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -8,5 +8,5 @@ pub(crate) mod initiator;
 mod interactive;
 pub(crate) mod ledger;
 pub(crate) mod machine;
-pub(crate) mod observer;
+pub(crate) mod status;
 mod teller;

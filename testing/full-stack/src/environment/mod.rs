@@ -1,4 +1,9 @@
 //! The simulated environment: clocks, disks and network, with their faults.
+//!
+//! A run is repeatable only if nothing in it depends on the real machine. The shipped code takes its clock,
+//! its disk and its connections as parameters, and gets them from `clock`, `disk` and `network`. Libraries
+//! that read the time themselves get it from `process_clock`, the only module with unsafe code. `failure` and
+//! `links` inject the faults of disks and of the network.
 
 pub(crate) mod clock;
 pub(crate) mod disk;
