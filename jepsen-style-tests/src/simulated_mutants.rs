@@ -29,9 +29,6 @@ pub fn run(options: &SimulatedMutants) -> io::Result<ExitStatus> {
     command(options).status()
 }
 
-/// Alias of [`run`], for backward compatibility.
-pub use run as hunt;
-
 fn command(options: &SimulatedMutants) -> Command {
     let mut command = cargo::run("unanimo-simulation");
     command

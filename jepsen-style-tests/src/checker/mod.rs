@@ -25,7 +25,6 @@
 //! occurrence of that panic.
 
 mod effects;
-mod expiry;
 mod failures;
 mod interface;
 mod liveness;

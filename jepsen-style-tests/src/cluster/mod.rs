@@ -3,7 +3,6 @@
 mod config;
 mod connections;
 mod database;
-mod databases;
 mod disk;
 mod error;
 mod health;

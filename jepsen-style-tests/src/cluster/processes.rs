@@ -182,9 +182,9 @@ impl Cluster {
         let certificate = certificates.map(|made| made.of(&member.to_string()));
         let database = self.databases.get(&member).map(Database::url);
         // Both processes of a participant append their replies to one file, which keeps their order.
-        let said = self.reply_log(member);
+        let reply_log = self.reply_log(member);
         let with = (certificate, database);
-        let mut arguments = participant_arguments(member, addresses, data, &said, &self.addresses, with);
+        let mut arguments = participant_arguments(member, addresses, data, &reply_log, &self.addresses, with);
         if self.has_shared_journal(member) {
             arguments.push("--without-folder".to_owned());
         }

@@ -6,7 +6,6 @@
 //! handles that message. Meanwhile the database, the broker, relays, consumers and leaders are killed in
 //! turn. The audit then compares the effects with the sent messages.
 
-mod arguments;
 mod audit;
 mod broker;
 mod consumer;
@@ -22,20 +21,52 @@ mod servers;
 mod setup;
 mod world;
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use unanimo_harness::duration;
 use unanimo_messages::BoxError;
 
+use self::broker::Broker;
+use self::database::{AnyConnector, DatabaseKind};
+use self::load::send_orders;
+use self::world::World;
 use crate::random::Seed;
 use crate::run::interrupted;
-pub use arguments::Arguments;
-use database::AnyConnector;
-use load::send_orders;
+
 pub use process::{ProcessArguments, run_process};
 pub use report::Report;
-use world::World;
+
+/// The allowed intervals between kills. The minimum exceeds the longest downtime of a killed process, 1.5 s.
+const KILL_INTERVAL_RANGE: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
+
+/// Arguments of a run.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The message broker.
+    #[arg(long, value_enum)]
+    broker: Broker,
+    /// The database server of all services.
+    #[arg(long, value_enum, default_value = "postgres")]
+    database: DatabaseKind,
+    /// Duration of the load and the kills.
+    #[arg(long, default_value_t = 60)]
+    seconds: u64,
+    /// Time from one kill to the next.
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration(KILL_INTERVAL_RANGE))]
+    kill_every: Duration,
+    /// Handle messages without the inbox. The run fails unless some effects are duplicated.
+    #[arg(long)]
+    without_inbox: bool,
+    /// The seed of all random choices.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    pub json: bool,
+}
 
 /// Executes a run, unless it is interrupted (SIGINT, SIGTERM). Keeps the logs and the data of a failed run.
 ///

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use unanimo_harness::{PortBlock, Processes, Program};
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
-use super::arguments::Arguments;
+use super::Arguments;
 use super::database::{AnyConnection, in_dialect};
 use super::load::KEYS;
 use super::network::BrokerProxy;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
-use super::NemesisError;
 use super::effect::{FaultEffect, Response};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ClusterError};
 use crate::late::LateAnswers;
 
 /// Timeout for a healthy cluster after a fault. Ample for a busy machine; the real limit on recovery time is
@@ -108,4 +109,56 @@ pub trait Fault: Send {
         &'a mut self,
         cluster: &'a mut Cluster,
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>>;
+}
+
+/// A fault could not be started or ended. Fails the run.
+#[derive(Debug, Error)]
+pub enum NemesisError {
+    /// A process cannot be killed, started, or found.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Any other problem.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The planted bug M30: a fault that is reported as injected but does nothing. Only the missing evidence
+/// reveals it.
+pub(super) struct IdleFault {
+    fault: Box<dyn Fault>,
+}
+
+impl IdleFault {
+    pub(super) fn instead_of(fault: Box<dyn Fault>) -> Box<dyn Fault> {
+        Box::new(Self { fault })
+    }
+}
+
+impl Fault for IdleFault {
+    fn name(&self) -> &'static str {
+        self.fault.name()
+    }
+
+    fn unavailable(&self) -> Option<String> {
+        self.fault.unavailable()
+    }
+
+    fn draw_duration(&self, random: &mut StdRng) -> Duration {
+        self.fault.draw_duration(random)
+    }
+
+    fn begin<'a>(
+        &'a mut self,
+        _: &'a mut Cluster,
+        _: &'a mut StdRng,
+    ) -> BoxFuture<'a, Result<String, NemesisError>> {
+        async { Ok("it began".to_owned()) }.boxed()
+    }
+
+    fn end<'a>(
+        &'a mut self,
+        cluster: &'a mut Cluster,
+    ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
+        self.fault.end(cluster)
+    }
 }

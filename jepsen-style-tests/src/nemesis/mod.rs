@@ -5,9 +5,7 @@ mod database;
 mod disk;
 mod draw;
 mod effect;
-mod error;
 mod fault;
-mod idle;
 mod membership;
 mod messages;
 mod packets;
@@ -18,13 +16,12 @@ mod transfer;
 
 use unanimo_core::mutants::{self, Mutant};
 
-use self::fault::HEALTHY_TIMEOUT;
+use self::fault::{HEALTHY_TIMEOUT, IdleFault};
 
 pub use draw::draw;
 pub(crate) use effect::EXPECTED_PANIC;
 pub use effect::{FaultEffect, Response};
-pub use error::NemesisError;
-pub use fault::{Fault, InjectedFault};
+pub use fault::{Fault, InjectedFault, NemesisError};
 
 /// All faults, except database faults.
 pub fn all() -> Vec<Box<dyn Fault>> {
@@ -46,7 +43,7 @@ pub fn without_folders() -> Vec<Box<dyn Fault>> {
 
 fn apply_idle_mutant(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
     match mutants::is_on(Mutant::M30) {
-        true => faults.into_iter().map(idle::IdleFault::instead_of).collect(),
+        true => faults.into_iter().map(IdleFault::instead_of).collect(),
         false => faults,
     }
 }

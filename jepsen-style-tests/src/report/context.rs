@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::markup::Markup;
-use super::plots::Drawing;
 use super::plots::plot::{Axis, Plot, Size};
-use super::plots::run_view::RunView;
 use super::plots::shapes::{OUTCOMES, Shapes};
+use super::plots::{Drawing, RunView};
 use super::words;
 use crate::checker::{Findings, Violation};
 use crate::history::{Event, Tx};

@@ -11,7 +11,6 @@ mod markup;
 mod page;
 mod plots;
 mod stored_run;
-mod style;
 mod summary;
 #[cfg(test)]
 mod tests;

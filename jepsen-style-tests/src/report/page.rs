@@ -3,10 +3,8 @@
 use super::RunResult;
 use super::context::{Context, NAME, Relation};
 use super::lines::{Level, MemberLog};
-use super::markup::Markup;
-use super::plots::Drawing;
-use super::plots::run_view::RunView;
-use super::style;
+use super::markup::{Markup, PAGE_STYLE, PLOT_STYLE};
+use super::plots::{Drawing, RunView};
 use super::summary::{Quantiles, Summary, missing};
 use super::words::{self, elapsed_seconds, millis, number, pluralize};
 use crate::checker::{self, Findings, Verdict};
@@ -39,8 +37,8 @@ impl Page<'_> {
             .raw("<meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n")
             .element("title", &[], title)
             .raw("<style>\n")
-            .raw(style::PLOT)
-            .raw(style::PAGE)
+            .raw(PLOT_STYLE)
+            .raw(PAGE_STYLE)
             .raw("</style>\n</head>\n<body>\n<main>\n");
         self.write_verdict(&mut page);
         self.write_tiles(&mut page);

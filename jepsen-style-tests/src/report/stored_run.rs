@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::plots;
-use super::plots::run_view::RunView;
+use super::plots::RunView;
 use super::summary::Summary;
-use super::{RunResult, context, edn, lines, page, style};
+use super::{RunResult, context, edn, lines, markup, page, plots};
 use crate::checker::{self, Case};
 use crate::cluster::Member;
 use crate::evidence::Evidence;
@@ -92,7 +91,7 @@ impl StoredRun {
         let bad = context::first_bad(&view, &self.result.findings);
         drawings.extend(bad.as_ref().map(|bad| bad.drawing(&view)));
         for drawing in &drawings {
-            let file = style::standalone(&drawing.wide);
+            let file = markup::standalone(&drawing.wide);
             self.write_file(&format!("{}.svg", drawing.name), file.as_bytes())?;
         }
         let logs = lines::read(

@@ -5,10 +5,9 @@ use std::slice::from_ref;
 
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::plots;
+use super::plots::RunView;
 use super::plots::plot::LEFT;
-use super::plots::run_view::RunView;
-use super::*;
+use super::{plots, *};
 use crate::checker::{Case, Violation};
 use crate::evidence::{CellEvidence, Evidence, ParticipantEvidence};
 use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};

@@ -9,8 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use super::money::{read, transact};
-use super::sampling::{PercentChoice, skewed_index};
-use super::{Request, Work, Workload};
+use super::{PercentChoice, Request, Work, Workload, skewed_index};
 use crate::cluster::Layout;
 use crate::history::{Action, Call, Step, Style};
 

@@ -7,8 +7,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::money::{self, add, transact};
-use super::sampling::{PercentChoice, skewed_index};
-use super::{ClientCrash, ClientRequest, Request, Work, Workload};
+use super::{ClientCrash, ClientRequest, PercentChoice, Request, Work, Workload, skewed_index};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style};
 

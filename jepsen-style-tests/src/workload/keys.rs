@@ -9,8 +9,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
 use super::money::{self, ACCOUNTS};
-use super::sampling::PercentChoice;
-use super::{ClientCrash, ClientRequest, Request, Work, Workload};
+use super::{ClientCrash, ClientRequest, PercentChoice, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Call, Step, Style};
 

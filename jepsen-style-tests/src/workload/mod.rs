@@ -9,10 +9,10 @@ mod keys;
 mod money;
 mod register;
 mod request;
-mod sampling;
 #[cfg(test)]
 mod tests;
 
+use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use crate::cluster::Layout;
@@ -20,12 +20,6 @@ use crate::history::{Answer, Call, Step};
 
 pub use executor::{Executor, ExecutorError};
 pub use request::{ClientCrash, ClientRequest, Request};
-
-/// Alias of [`ClientRequest`], for backward compatibility with 0.1.0.
-pub use ClientRequest as Ask;
-
-/// Alias of [`ClientCrash`], for backward compatibility with 0.1.0.
-pub use ClientCrash as Leaves;
 
 /// A kind of load.
 pub trait Workload: Send + Sync {
@@ -68,4 +62,27 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(keys::KeysWorkload),
         Box::new(register::RegisterWorkload::default()),
     ]
+}
+
+/// A random choice among kinds of operations, in percent.
+struct PercentChoice(Option<u32>);
+
+impl PercentChoice {
+    fn draw(random: &mut StdRng) -> Self {
+        Self(Some(random.random_range(0..100)))
+    }
+
+    /// Whether the drawn number falls into the next range, of width `percent`. The ranges do not overlap, so
+    /// at most one call returns true.
+    fn is(&mut self, percent: u32) -> bool {
+        let Some(drawn) = self.0 else { return false };
+        self.0 = drawn.checked_sub(percent);
+        self.0.is_none()
+    }
+}
+
+/// A random index below `count`, skewed towards low ones.
+fn skewed_index(random: &mut StdRng, count: u64) -> u64 {
+    let [one, other] = [0, 1].map(|_| random.random_range(0..count));
+    one.min(other)
 }

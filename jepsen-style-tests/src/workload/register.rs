@@ -11,8 +11,7 @@ use unanimo_core::{Timestamp, TransactionId};
 use unanimo_transport::{Clock as _, SystemClock};
 
 use super::money::{self, ACCOUNTS};
-use super::sampling::PercentChoice;
-use super::{ClientRequest, Request, Work, Workload};
+use super::{ClientRequest, PercentChoice, Request, Work, Workload};
 use crate::cluster::Layout;
 use crate::history::{Answer, Call, Step, Style, Tx};
 

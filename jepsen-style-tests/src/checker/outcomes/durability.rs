@@ -1,8 +1,9 @@
 //! V6, V8: despite all kills and power losses of the run, every node keeps each outcome reported to a client
 //! for the whole retention, and each reported commit is in the journal of every member.
 
+use crate::checker::quiet::MS;
 use crate::checker::transactions::{DecisionKind, Transactions, decision_of};
-use crate::checker::{Case, Checker, Findings, expiry, needs};
+use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Answer, Tx};
 
 pub(crate) struct Durability;
@@ -23,7 +24,7 @@ impl Checker for Durability {
         for (node, outcomes) in &case.evidence.outcomes {
             for (tx, _) in outcomes.iter().filter(|(_, answer)| **answer == Answer::Expired) {
                 let at = case.evidence.asked_unix_ms;
-                expiry::judge(*tx, &format!("node c{node}"), at, None, case, &mut findings);
+                check_expiry(*tx, &format!("node c{node}"), at, None, case, &mut findings);
             }
         }
         for (tx, transaction) in &Transactions::of(case).known {
@@ -97,6 +98,40 @@ fn check_node_outcome(
             findings.violate("acknowledged_changed", what, line);
         }
     }
+}
+
+/// Tolerance between successive clock readings on one machine.
+const SLACK_MS: u64 = 1_000;
+
+/// Checks that an `Expired` answer, given no later than `at` (Unix milliseconds), did not come too early.
+///
+/// The retention window of a finished transaction starts at the timestamp in its id, whichever node generated
+/// the id. Comparing with real time is sound, because cluster time does not run ahead of it while at most one
+/// clock is wrong.
+pub(super) fn check_expiry(
+    tx: Tx,
+    source: &str,
+    at: Option<u64>,
+    line: Option<u64>,
+    case: &Case<'_>,
+    findings: &mut Findings,
+) {
+    let (Some(at), Some(window)) = (at, case.evidence.retention_ms) else {
+        findings.miss("the retention of nodes, or the time of the queries");
+        return;
+    };
+    let age = at.saturating_sub(tx.0.timestamp().unix_ms());
+    if age.saturating_add(SLACK_MS) >= window {
+        findings.count("expired", 1);
+        return;
+    }
+    let what = format!("{source} answers Expired for {tx}, {age} ms after its start");
+    findings.violate("expired_too_early", what, line);
+}
+
+/// Converts a time of the history to Unix milliseconds.
+pub(super) fn unix_ms(case: &Case<'_>, time_ns: u64) -> Option<u64> {
+    Some(case.evidence.began_unix_ms?.saturating_add(time_ns / MS))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! V9: the decision of each transaction is a write-once linearizable register.
 
+use super::durability::{check_expiry, unix_ms};
 use crate::checker::transactions::{Attempt, DecisionKind, Transaction, Transactions};
-use crate::checker::{Case, Checker, Findings, expiry, needs};
+use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Answer, Call, Tx};
 
 /// A write-once register can be checked in linear time. The first operation to complete with a decision fixes
@@ -60,9 +61,9 @@ fn judge(
     findings.count("answers", answered as u64);
     for operation in &operations {
         if let Some((Answer::Expired, event)) = operation.answer() {
-            let at = expiry::unix_ms(case, event.time_ns);
+            let at = unix_ms(case, event.time_ns);
             let source = format!("line {}", event.index);
-            expiry::judge(tx, &source, at, Some(event.index), case, findings);
+            check_expiry(tx, &source, at, Some(event.index), case, findings);
         }
     }
     let Some(&(first, value)) = read.first() else {

@@ -4,7 +4,6 @@
 //! files and restarts the process. A fault's evidence contains the process's [`Response`], and quotes each
 //! expected panic.
 
-mod command;
 mod damage;
 mod data_loss;
 mod file_damage;
@@ -12,19 +11,23 @@ mod full_disk;
 mod old_copy;
 mod power_loss;
 mod saved_files;
-mod shutdown;
 mod start;
 mod strace;
 mod syncs;
 
-pub(super) use full_disk::{fill, remove};
+use std::ffi::OsStr;
+use std::io;
+
 use rand::rngs::StdRng;
+use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::target::{LEADER_TIMEOUT, Target, process_of};
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response};
 use crate::cluster::{Cluster, ClusterError, Disk, Member, disks_unavailable};
 use crate::network;
+
+pub(super) use full_disk::{fill, remove};
 
 pub(super) fn all() -> Vec<Box<dyn Fault>> {
     let mut faults: Vec<Box<dyn Fault>> = Vec::new();
@@ -100,4 +103,31 @@ async fn restore_health(cluster: &mut Cluster, allowed: Option<Member>) -> Resul
 
 pub(super) fn failed(what: impl std::fmt::Display) -> impl FnOnce(std::io::Error) -> NemesisError {
     move |error| NemesisError::Other(format!("{what}: {error}"))
+}
+
+/// Runs a program and returns its output. On failure the error contains its standard error.
+async fn run_program<A: AsRef<OsStr>>(
+    program: &str,
+    arguments: impl IntoIterator<Item = A>,
+) -> io::Result<String> {
+    let output = Command::new(program)
+        .args(arguments)
+        .kill_on_drop(true)
+        .output()
+        .await
+        .map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(io::Error::other(format!(
+            "{program} failed: {}",
+            text(&output.stderr)
+        ))),
+    }
+}
+
+/// Whether a program exists in the search path.
+fn is_installed(program: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }

@@ -10,8 +10,10 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
-use super::shutdown::{self, shut_down};
-use super::{Fault, FaultEffect, NemesisError, disk_of, failed, no_disks, one_process, restore_health};
+use super::{
+    Fault, FaultEffect, NemesisError, disk_of, failed, is_installed, no_disks, one_process, restore_health,
+    run_program,
+};
 use crate::cluster::{Cluster, Disk, Member};
 
 /// Name of a canary file that is written without a sync between the kill and the power loss, so its content
@@ -48,7 +50,7 @@ impl Fault for PowerLoss {
     }
 
     fn unavailable(&self) -> Option<String> {
-        no_disks().or_else(shutdown::unavailable)
+        no_disks().or_else(shutdown_unavailable)
     }
 
     fn draw_duration(&self, random: &mut StdRng) -> Duration {
@@ -171,4 +173,44 @@ fn remount(disk: &Disk) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
         Err(error) => Err(error),
     }
+}
+
+/// Perl and Python scripts that call `FS_IOC_SHUTDOWN` without flushing the file system's journal. In Rust
+/// the call would need unsafe code, and most machines have one of these interpreters.
+const SHUTDOWN_SCRIPTS: [(&str, &str, &str); 2] = [
+    (
+        "perl",
+        "-e",
+        r#"open(my $folder, "<", $ARGV[0]) or die "$!\n";
+           my $flags = pack("L", 2);
+           ioctl($folder, 0x8004587D, $flags) or die "$!\n";"#,
+    ),
+    (
+        "python3",
+        "-c",
+        "import fcntl, os, struct, sys\n\
+         fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))",
+    ),
+];
+
+/// The missing requirement for shutting file systems down, if any.
+fn shutdown_unavailable() -> Option<String> {
+    let none = !SHUTDOWN_SCRIPTS.iter().any(|(program, ..)| is_installed(program));
+    none.then(|| "shutting a file system down needs perl or python3, and neither is installed".to_owned())
+}
+
+/// Shuts a file system down as a power loss does: no further write reaches its disk, and unmounting drops the
+/// page cache. Returns the program that did it.
+async fn shut_down(folder: &Path) -> io::Result<&'static str> {
+    let mut failed = io::Error::other("no program can shut the file system down");
+    for (program, option, code) in SHUTDOWN_SCRIPTS {
+        if !is_installed(program) {
+            continue;
+        }
+        match run_program(program, [option.as_ref(), code.as_ref(), folder.as_os_str()]).await {
+            Ok(_) => return Ok(program),
+            Err(error) => failed = error,
+        }
+    }
+    Err(failed)
 }

@@ -1,12 +1,11 @@
 //! Copies the files of a process, and restores them after a fault.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use tempfile::TempDir;
 
-use super::command::run;
+use super::run_program;
 use crate::cluster::{Cluster, Member};
 
 /// A copy of a process's folder, made while the process is down. Kept beside the data folder until it is
@@ -68,7 +67,7 @@ pub(super) fn clear(folder: &Path) -> io::Result<()> {
 
 /// Syncs the file system of this folder.
 pub(super) async fn sync(folder: &Path) -> io::Result<()> {
-    run("sync", [Path::new("--file-system"), folder]).await?;
+    run_program("sync", [Path::new("--file-system"), folder]).await?;
     Ok(())
 }
 
@@ -76,7 +75,7 @@ async fn copy_all(holes: &str, from: &Path, to: &Path) -> io::Result<()> {
     let holes = format!("--sparse={holes}");
     let from = from.join(".");
     let arguments = [Path::new("--archive"), Path::new(&holes), &from, to];
-    run("cp", arguments).await?;
+    run_program("cp", arguments).await?;
     Ok(())
 }
 

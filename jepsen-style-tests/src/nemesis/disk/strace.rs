@@ -1,18 +1,17 @@
 //! Injects errors and delays into the system calls of a running process.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::OnceLock;
+use std::{fs, io};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
-use super::command::exists;
+use super::is_installed;
 
 /// Tampers with system calls of one process through `strace`. Dropping it detaches.
 pub(super) struct Injection {
@@ -24,7 +23,7 @@ pub(super) struct Injection {
 pub(super) fn unavailable() -> Option<String> {
     static TRIED: OnceLock<Option<String>> = OnceLock::new();
     let tried = TRIED.get_or_init(|| {
-        if !exists("strace") {
+        if !is_installed("strace") {
             return Some("strace is not installed".to_owned());
         }
         let output = attach_to_a_process().unwrap_or_else(|error| error.to_string());

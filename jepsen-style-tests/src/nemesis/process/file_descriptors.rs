@@ -1,9 +1,9 @@
 //! Lowers a process's open-file limit below its current usage. The process may continue or exit; the fault
 //! restarts it after an exit.
 
-use std::fs;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
+use std::{fs, io};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -11,7 +11,6 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::timeout;
 
-use super::procfs::{file_limit, open_files};
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, process_of};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
@@ -183,4 +182,28 @@ fn limit_files(process: u32, limit: &str) -> Result<(), NemesisError> {
         }
         Err(error) => Err(NemesisError::Other(format!("cannot run prlimit: {error}"))),
     }
+}
+
+/// The open file descriptors of a process.
+fn open_files(process: u32) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for entry in fs::read_dir(format!("/proc/{process}/fd"))? {
+        numbers.extend(
+            entry?
+                .file_name()
+                .to_str()
+                .and_then(|name| name.parse::<u64>().ok()),
+        );
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The soft limit on open files of a process.
+fn file_limit(process: u32) -> Option<String> {
+    let limits = fs::read_to_string(format!("/proc/{process}/limits")).ok()?;
+    let line = limits
+        .lines()
+        .find_map(|line| line.strip_prefix("Max open files"))?;
+    line.split_whitespace().next().map(str::to_owned)
 }

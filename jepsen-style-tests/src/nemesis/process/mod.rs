@@ -5,7 +5,6 @@ mod kill;
 mod memory;
 mod memory_limit;
 mod pause;
-mod procfs;
 mod restart;
 
 use super::Fault;

@@ -1,6 +1,7 @@
 //! Stops some processes (SIGSTOP) for longer than an election. When they resume, their view of the cluster is
 //! stale.
 
+use std::fs;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -9,7 +10,6 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::procfs::state_of;
 use crate::cluster::{Cluster, Member};
 use crate::nemesis::target::{Target, names};
 use crate::nemesis::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError};
@@ -116,4 +116,11 @@ impl Fault for Pause {
 fn are_stopped(cluster: &Cluster, members: &[Member]) -> bool {
     let is_stopped = |member: &Member| cluster.process(*member).and_then(state_of) == Some('T');
     members.iter().all(is_stopped)
+}
+
+/// The state letter of a process: `T` if it is stopped.
+fn state_of(process: u32) -> Option<char> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // The state follows the name, which is in parentheses and may contain any character.
+    stat.rsplit_once(") ")?.1.chars().next()
 }

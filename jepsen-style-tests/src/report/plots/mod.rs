@@ -2,19 +2,17 @@
 
 mod money;
 pub(super) mod plot;
-pub(super) mod run_view;
 pub(super) mod shapes;
 mod timeline;
 
 use std::collections::BTreeMap;
 
 use self::plot::{Axis, Plot, Size, line};
-use self::run_view::RunView;
 use self::shapes::{OUTCOMES, Shapes};
-use crate::checker::IN_DOUBT_BOUND_MS;
-use crate::history::Event;
+use crate::checker::{Case, IN_DOUBT_BOUND_MS};
+use crate::history::{Event, Kind};
 use crate::report::markup::{Markup, Px};
-use crate::report::words::{self, MS};
+use crate::report::words::{self, MS, number};
 
 pub(super) struct Drawing {
     /// The file name without extension.
@@ -204,4 +202,43 @@ fn in_doubt(view: &RunView<'_>, size: Size) -> Option<Markup> {
         scatter(&mut plot, points);
     }
     Some(plot.finish())
+}
+
+/// The input of all plots: a run with its operations and its end time.
+pub(super) struct RunView<'a> {
+    pub(super) case: Case<'a>,
+    pub(super) operations: Vec<(&'a Event, Option<&'a Event>)>,
+    /// The end of the last operation or fault.
+    pub(super) end_ns: u64,
+}
+
+impl<'a> RunView<'a> {
+    pub(super) fn new(case: Case<'a>) -> Self {
+        let events = case.history.events.iter().map(|event| event.time_ns);
+        let faults = case.faults.iter().map(|fault| fault.ended_ns);
+        Self {
+            case,
+            operations: case.history.operations(),
+            end_ns: events.chain(faults).max().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn plot(&self, size: Size, title: &'static str, height: f64, axis: Axis) -> Plot<'a> {
+        Plot::new(size, title, (0, self.end_ns), self.case.faults, height, axis)
+    }
+
+    /// The number of operations with this result.
+    pub(super) fn count_with(&self, kind: Kind) -> u64 {
+        let matching = self
+            .operations
+            .iter()
+            .filter(|(_, completion)| words::outcome_kind(*completion) == kind);
+        matching.count() as u64
+    }
+
+    pub(super) fn explain_outcomes(&self, plot: &mut Plot<'_>) {
+        for (kind, class, text) in OUTCOMES {
+            plot.explain(class, format!("{text} ({})", number(self.count_with(kind))));
+        }
+    }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::RunView;
 use super::plot::{Axis, Size, line};
-use super::run_view::RunView;
 use crate::checker;
 use crate::history::{Action, Answer, Call, Kind, Step};
 use crate::report::markup::{Markup, Px};

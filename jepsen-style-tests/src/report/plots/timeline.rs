@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::RunView;
 use super::plot::{Axis, Size};
-use super::run_view::RunView;
 use super::shapes::{OUTCOMES, Shapes};
 use crate::history::Process;
 use crate::report::markup::Markup;
