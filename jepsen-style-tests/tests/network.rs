@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use jepsen_style_tests::cluster::{Cluster, Layout, Member, Topology, disks_unavailable};
 use jepsen_style_tests::network::{self, Flapping, Host, Link, Network, Reordering, Rule};
 use jepsen_style_tests::random::Seed;
+use unanimo_harness::wait_until_blocking;
 
 /// Bytes that each round trip echoes.
 const MESSAGE: usize = 200_000;
@@ -85,7 +86,7 @@ fn send_under(network: &Network, rule: Rule) -> (io::Result<Duration>, network::
     let before = network.counts(&both_directions());
     let result = round_trip(network, if rule.cut { CUT_TIMEOUT } else { TIMEOUT });
     let counts = || network.counts(&both_directions()) - before;
-    wait_until("the router has seen a packet", || counts().sent > 0);
+    wait_until_blocking("the router has seen a packet", || counts().sent > 0);
     let counts = counts();
     network.set(&both_directions(), Rule::default());
     (result, counts)
@@ -115,7 +116,7 @@ fn rules_apply_to_connections_through_the_router() {
     network.set(&[back], Rule::cut());
     let result = round_trip(&network, CUT_TIMEOUT);
     assert_eq!(result.unwrap_err().kind(), io::ErrorKind::TimedOut);
-    wait_until("a reply is cut", || (network.counts(&[back]) - before).cut > 0);
+    wait_until_blocking("a reply is cut", || (network.counts(&[back]) - before).cut > 0);
     network.set(&[there, back], Rule::default());
 
     let delay = Duration::from_millis(60);
@@ -164,7 +165,7 @@ fn rules_apply_to_connections_through_the_router() {
     );
     result.unwrap();
     // TCP retransmits held packets, so the exchange may end before the first of them arrives.
-    wait_until("a packet is overtaken", || {
+    wait_until_blocking("a packet is overtaken", || {
         (network.counts(&both_directions()) - before).overtaken > 0
     });
 
@@ -240,15 +241,16 @@ fn left_behind(folder: &str) -> Vec<String> {
 /// Waits until the cluster in this folder holds no resources. The kernel releases a loop device late if
 /// another program has it open.
 fn wait_for_cleanup(folder: &str) {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
+    let mut reported = Vec::new();
+    wait_until_blocking("the cluster holds no resources", || {
         let left = left_behind(folder);
-        if left.is_empty() {
-            return;
+        // The output of a failed test shows what has leaked.
+        if left != reported {
+            println!("left behind: {left:#?}");
+            reported = left;
         }
-        assert!(Instant::now() < deadline, "{left:#?}");
-        thread::sleep(Duration::from_millis(20));
-    }
+        reported.is_empty()
+    });
 }
 
 fn output(command: &mut Command) -> String {
@@ -339,7 +341,7 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
             .spawn()
             .unwrap();
         let log = folder.path().join(name).join("data/c1.log");
-        wait_until("one of its processes serves", || {
+        wait_until_blocking("one of its processes serves", || {
             std::fs::read_to_string(&log).is_ok_and(|log| log.contains("serving"))
         });
         output(Command::new("kill").args([signal, &run.id().to_string()]));
@@ -350,16 +352,8 @@ fn an_interrupted_or_killed_run_is_cleaned_up() {
     wait_for_cleanup(&interrupted);
     // SIGKILL prevents a cleanup: the processes end with their parent, and the next run unmounts the disks.
     let killed = run("killed", "-KILL");
-    wait_until("its processes have exited", || {
+    wait_until_blocking("its processes have exited", || {
         jepsen_style_tests::cluster::sweep_disks();
         left_behind(&killed).is_empty()
     });
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }

@@ -4,13 +4,10 @@
 #![allow(clippy::unwrap_used)]
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use jepsen_style_tests::cluster::{Cluster, Layout, Member};
 use jepsen_style_tests::network::{Host, Link, Rule};
-
-/// How long the test waits for a leader, a node's status or a healthy cluster.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+use unanimo_harness::{PATIENCE, eventually, retry_until_ok};
 
 fn node(node: u64) -> Host {
     Host::Member(Member::Coordinator(node))
@@ -36,34 +33,27 @@ async fn a_leader_without_a_quorum_is_replaced_though_clients_reach_it() {
     };
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let mut cluster = Cluster::start(executable, folder.path(), layout).unwrap();
-    let old = cluster.wait_for_leader(LEADER_TIMEOUT).await.unwrap();
+    let old = cluster.wait_for_leader(PATIENCE).await.unwrap();
     let links = links_of(old);
     let before = cluster.network().counts(&links);
     cluster.network().set(&links, Rule::cut());
-    let deadline = Instant::now() + LEADER_TIMEOUT;
-    let new = loop {
-        match cluster.leader().await {
-            Some(leader) if leader != old => break leader,
-            _ => assert!(Instant::now() < deadline, "timed out waiting for another leader"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    };
+    let new = eventually("another leader", async || {
+        cluster.leader().await.filter(|leader| *leader != old)
+    })
+    .await;
     // If another node was already the leader when the links were cut, the `cut` counter may stay 0 until that
     // leader's next heartbeat.
-    loop {
+    retry_until_ok("traffic on a cut link", async || {
         let counts = cluster.network().counts(&links) - before;
         assert!(counts.cut <= counts.sent, "{counts}");
-        if counts.cut > 0 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "{counts}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    let reached = cluster.wait_for_status(old, LEADER_TIMEOUT).await;
+        if counts.cut > 0 { Ok(()) } else { Err(counts) }
+    })
+    .await;
+    let reached = cluster.wait_for_status(old, PATIENCE).await;
     assert!(
         reached.is_some(),
         "clients cannot reach c{old} while c{new} is the leader"
     );
     cluster.network().set(&links, Rule::default());
-    cluster.wait_until_healthy(LEADER_TIMEOUT).await.unwrap();
+    cluster.wait_until_healthy(PATIENCE).await.unwrap();
 }

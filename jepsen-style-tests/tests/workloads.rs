@@ -6,23 +6,19 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use jepsen_style_tests::cluster::{Cluster, Layout};
 use jepsen_style_tests::history::{Action, Answer, Call, Event, History, Kind, Recorder, Step, Style};
 use jepsen_style_tests::random::Seed;
 use jepsen_style_tests::workload::{Executor, Workload, all};
-use tokio::time::timeout;
+use unanimo_harness::{PATIENCE, retry_until_ok, within_patience};
 
 const LAYOUT: Layout = Layout {
     coordinators: 3,
     participants: 3,
     replaced: 0,
 };
-/// Timeout of every awaited condition.
-const DEADLINE: Duration = Duration::from_secs(60);
-/// Timeout of a whole workload, with room for requests that a stall of the machine delays.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout of a client's operation. It has to suffice on the slowest machine, because an unknown outcome
 /// fails the test. A call to a participant gets a fifth of this time, which still outlasts a disk stall.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,21 +34,21 @@ async fn every_workload_mostly_commits_and_no_outcome_is_unknown() {
     let folder = tempfile::tempdir().unwrap();
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let cluster = Cluster::start(executable, folder.path(), LAYOUT).unwrap();
-    cluster.wait_for_leader(DEADLINE).await.unwrap();
+    cluster.wait_for_leader(PATIENCE).await.unwrap();
     for workload in all() {
         let opening = folder.path().join("opening.jsonl");
         open(&cluster, &opening, workload.opening(LAYOUT)).await;
         let path = folder.path().join(format!("{}.jsonl", workload.name()));
         let before = epoch(&cluster).await;
-        let history = timeout(LOAD_TIMEOUT, history(&cluster, &path, workload.as_ref())).await;
+        let history = within_patience(workload.name(), history(&cluster, &path, workload.as_ref())).await;
         let had_election = epoch(&cluster).await != before;
-        judge(workload.name(), &history.unwrap(), had_election);
+        judge(workload.name(), &history, had_election);
     }
 }
 
 async fn epoch(cluster: &Cluster) -> u64 {
-    let leader = cluster.wait_for_leader(DEADLINE).await.unwrap();
-    cluster.wait_for_status(leader, DEADLINE).await.unwrap().epoch
+    let leader = cluster.wait_for_leader(PATIENCE).await.unwrap();
+    cluster.wait_for_status(leader, PATIENCE).await.unwrap().epoch
 }
 
 /// Commits the opening state. Retries, because the cluster refuses it until the participants have registered.
@@ -67,18 +63,13 @@ async fn open(cluster: &Cluster, path: &Path, opening: Vec<Step>) {
             key: None,
             steps: steps.cloned().collect(),
         };
-        let deadline = Instant::now() + DEADLINE;
-        loop {
-            let (_, _, answer) = executor.perform(recorder.new_process(), call.clone()).await;
-            if answer == Some(Answer::Committed) {
-                break;
+        retry_until_ok(&format!("the opening state of {name}"), async || {
+            match executor.perform(recorder.new_process(), call.clone()).await {
+                (_, _, Some(Answer::Committed)) => Ok(()),
+                (_, _, answer) => Err(answer),
             }
-            assert!(
-                Instant::now() < deadline,
-                "opening state of {name} not committed: {answer:?}"
-            );
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        })
+        .await;
     }
 }
 

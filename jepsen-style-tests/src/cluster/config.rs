@@ -32,10 +32,22 @@ impl Settings {
     }
 }
 
-/// The configuration of a node that forms a new cluster or joins one.
+/// The settings of the nodes in every run.
 ///
 /// Snapshots are frequent and few log entries are kept, so that every run has snapshots for faults to damage,
 /// and a node that was down has to catch up from a snapshot.
+pub(crate) fn node_settings(retention: Duration) -> Table {
+    let window_seconds = retention.as_secs() as i64;
+    toml::toml! {
+        [raft]
+        snapshot_every_entries = 400
+        keep_entries = 200
+        [retention]
+        window_seconds = window_seconds
+    }
+}
+
+/// The configuration of a node that forms a new cluster or joins one.
 pub(super) fn coordinator_config<'a>(
     node: u64,
     join: bool,
@@ -44,18 +56,10 @@ pub(super) fn coordinator_config<'a>(
     addresses: &Addresses,
     (settings, certificate): (&Settings, Table),
 ) -> NodeConfig<'a> {
-    let window_seconds = settings.retention().as_secs() as i64;
     let nodes = addresses.nodes();
-    let plain_text = settings.plain_text;
-    let mut keys = toml::toml! {
-        join = join
-        allow_plain_text = plain_text
-        [raft]
-        snapshot_every_entries = 400
-        keep_entries = 200
-        [retention]
-        window_seconds = window_seconds
-    };
+    let mut keys = node_settings(settings.retention());
+    keys.insert("join".to_owned(), join.into());
+    keys.insert("allow_plain_text".to_owned(), settings.plain_text.into());
     keys.extend(certificate);
     NodeConfig {
         cluster: CLUSTER,

@@ -15,6 +15,7 @@ mod topology;
 
 pub use crate::member::Member;
 pub use config::Settings;
+pub(crate) use config::node_settings;
 pub use connections::{Caller, Connections, ConnectionsError};
 pub use database::{Database, ForeignConnections, Product, Row};
 pub use disk::{Disk, sweep as sweep_disks, unavailable as disks_unavailable};

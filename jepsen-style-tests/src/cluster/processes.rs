@@ -206,21 +206,6 @@ impl Cluster {
         &self.addresses
     }
 
-    /// The listen addresses of the nodes. Processes outside the cluster need these, because the proxies
-    /// refuse their connections.
-    pub fn listen_addresses(&self) -> Vec<String> {
-        let addresses = self.addresses.coordinators();
-        addresses
-            .iter()
-            .map(|address| self.topology.listen_address(address))
-            .collect()
-    }
-
-    /// The certificates of all processes, unless they use plain text.
-    pub fn certificates(&self) -> Option<&Certificates> {
-        self.certificates.as_ref()
-    }
-
     /// The connections of the harness.
     pub fn connections(&self) -> &Connections {
         &self.connections

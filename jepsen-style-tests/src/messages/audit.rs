@@ -98,7 +98,7 @@ impl World {
         let deadline = Instant::now() + ARRIVAL_TIMEOUT;
         let mut quiet_since = None;
         while Instant::now() < deadline {
-            self.check()?;
+            self.cluster.check()?;
             if !is_quiet(shop).await? {
                 quiet_since = None;
             } else if quiet_since.get_or_insert_with(Instant::now).elapsed() >= QUIET {

@@ -15,8 +15,7 @@ use unanimo_messages::BoxError;
 
 use super::servers::SharedServer;
 use super::setup::Role;
-use super::world::World;
-use crate::cluster::Member;
+use super::world::{Process, World};
 
 /// Timeout of an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -84,7 +83,7 @@ impl World {
             while let Some(restarted) = restarts.try_join_next() {
                 restarted??;
             }
-            self.check()?;
+            self.cluster.check()?;
             let victim = victims[index];
             let downtime = Duration::from_millis(random.random_range(500..1500));
             let fault = match (victim, &self.network) {
@@ -98,13 +97,17 @@ impl World {
                     Some(network) => network.cut(),
                     None => restart_server(&self.broker, downtime, &mut restarts),
                 },
-                Victim::Relay => self.restart(Role::RELAYS[round % 2], downtime).await?,
-                Victim::Consumer => self.restart(Role::CONSUMERS[round % 2], downtime).await?,
+                Victim::Relay => {
+                    self.restart(Process::Service(Role::RELAYS[round % 2]), downtime)
+                        .await?
+                }
+                Victim::Consumer => {
+                    self.restart(Process::Service(Role::CONSUMERS[round % 2]), downtime)
+                        .await?
+                }
                 Victim::Leader => {
                     let leader = self.cluster.wait_for_leader(LEADER_TIMEOUT).await?;
-                    self.cluster.kill(Member::Coordinator(leader))?;
-                    sleep(downtime).await;
-                    self.cluster.start_process(Member::Coordinator(leader))?;
+                    self.restart(Process::Coordinator(leader.node), downtime).await?;
                 }
             }
             *kills.entry(victim).or_default() += 1;
@@ -115,10 +118,10 @@ impl World {
         Ok(kills)
     }
 
-    async fn restart(&mut self, role: Role, downtime: Duration) -> Result<(), BoxError> {
-        self.processes.kill(role)?;
+    async fn restart(&mut self, process: Process, downtime: Duration) -> Result<(), BoxError> {
+        self.cluster.kill(process)?;
         sleep(downtime).await;
-        Ok(self.processes.start(role)?)
+        Ok(self.cluster.start(process)?)
     }
 }
 

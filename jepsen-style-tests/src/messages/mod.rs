@@ -14,7 +14,6 @@ mod deliveries;
 mod effects;
 mod kills;
 mod load;
-mod network;
 mod process;
 mod report;
 mod servers;
@@ -90,7 +89,7 @@ async fn run_in(folder: &Path, arguments: &Arguments) -> Result<Report, BoxError
     let mut world = World::start(arguments, folder).await?;
     let ended = run_and_audit(&mut world, arguments).await;
     if !ended.as_ref().is_ok_and(Report::holds) {
-        tracing::error!("log tails:\n{}", world.processes.log_tails());
+        tracing::error!("log tails:\n{}", world.cluster.log_tails());
     }
     ended
 }

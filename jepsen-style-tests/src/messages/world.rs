@@ -1,21 +1,20 @@
 //! A cluster, a database, a broker, and the processes of two services.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use unanimo_harness::{PortBlock, Processes, Program};
+use unanimo_harness::{Cluster, ClusterOptions, Proxy};
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
 use super::Arguments;
 use super::database::{AnyConnection, in_dialect};
 use super::load::KEYS;
-use super::network::BrokerProxy;
-use super::servers::{SharedServer, start_database};
+use super::servers::{Server, SharedServer, start_database};
 use super::setup::{Role, SHOP, STOCK, Service, Setup};
-use crate::cluster::{Cluster, ClusterError, Layout, Settings, Topology};
-use crate::random::Seed;
+use crate::cluster::{CLUSTER, Member, node_settings};
 
 /// Timeout for all processes to start serving.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -26,13 +25,6 @@ const RETENTION: Duration = Duration::from_secs(60);
 
 /// The name in the certificate of the consumers.
 const CLIENT: &str = "consumers";
-
-const LAYOUT: Layout = Layout {
-    coordinators: 3,
-    // `World` starts the participants of the services itself.
-    participants: 0,
-    replaced: 0,
-};
 
 /// The last message of each key.
 const SENT: &str = "create table sent (order_key varchar(20) primary key, number bigint not null)";
@@ -50,19 +42,31 @@ const SET_ASIDE: [&str; 2] = [
      create trigger record_error after insert on unanimo_blocked_keys for each row insert into set_aside values (new.error)",
 ];
 
+/// A process of a run, other than a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Process {
+    Coordinator(u64),
+    Service(Role),
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Coordinator(node) => Member::Coordinator(*node).fmt(f),
+            Self::Service(role) => role.fmt(f),
+        }
+    }
+}
+
 /// The processes of a run. Dropping the value kills them, and waits for their exit.
-// Field order is drop order: the services exit before the servers that they use, and their ports are released
-// last.
+// Field order is drop order: the services exit before the servers that they use.
 pub(super) struct World {
     pub(super) setup: Setup,
-    pub(super) processes: Processes<Role>,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: Cluster<Process>,
     pub(super) database: SharedServer,
     pub(super) broker: SharedServer,
     /// The proxy in front of a broker that cannot be killed.
-    pub(super) network: Option<BrokerProxy>,
-    /// Reserves the ports of processes that are being restarted.
-    _ports: PortBlock,
+    pub(super) network: Option<Proxy>,
 }
 
 impl World {
@@ -81,14 +85,22 @@ impl World {
         create_databases(&database_url).await?;
         kind.create_queues(&broker_url).await?;
         let broker = spawn_blocking(move || broker.sync_definitions().map(|()| broker)).await??;
-        let network = BrokerProxy::to(&broker).await;
-
-        let (topology, addresses) = Topology::loopback(LAYOUT, Seed(arguments.seed))?;
-        let settings = Settings {
-            retention: Some(RETENTION),
-            ..Settings::default()
+        // A kill would lose the messages of an in-memory broker, so a run cuts its connections instead.
+        let network = match &broker {
+            Server::Sqs(server) => Some(Proxy::start(&server.address()).await),
+            _ => None,
         };
-        let cluster = Cluster::start_with(topology, addresses, &executable, folder, LAYOUT, settings)?;
+
+        let options = ClusterOptions {
+            tls: true,
+            settings: node_settings(RETENTION),
+            ..ClusterOptions::new(CLUSTER, &executable)
+        };
+        let mut cluster = Cluster::launch(folder, options, Process::Coordinator)?;
+        let mut addresses = BTreeMap::new();
+        for role in Role::ALL {
+            addresses.insert(role, cluster.reserve_address()?);
+        }
         let certificates = cluster.certificates().ok_or("the cluster has no certificates")?;
         certificates.add_client(CLIENT)?;
         let service = |name: &str| -> Result<Service, BoxError> {
@@ -99,78 +111,44 @@ impl World {
                 certificate: certificates.of(name),
             })
         };
-        let ports = PortBlock::claim()?;
-        let addresses = Role::ALL.into_iter().zip(0..);
         let setup = Setup {
             broker: kind,
             broker_url: match &network {
-                Some(network) => network.address.clone(),
+                Some(network) => network.address().to_owned(),
                 None => broker_url,
             },
             database: database_kind,
             shop: service(SHOP)?,
             stock: service(STOCK)?,
-            coordinators: cluster.listen_addresses(),
+            coordinators: cluster.coordinators(),
             client_certificate: certificates.of(CLIENT),
-            addresses: addresses
-                .map(|(role, index)| (role, ports.address(index)))
-                .collect::<BTreeMap<_, _>>(),
+            addresses,
             with_inbox: !arguments.without_inbox,
             folder: folder.to_owned(),
         };
         Ok(Self {
-            processes: Processes::new(folder),
             cluster,
             database: SharedServer::new(database),
             broker: SharedServer::new(broker),
             network,
-            _ports: ports,
             setup,
         })
     }
 
     /// Starts the processes of the services. Returns when the services accept transactions.
     pub(super) async fn start_services(&mut self) -> Result<(), BoxError> {
-        let executable = std::env::current_exe()?;
         let setup = self.setup.write()?.display().to_string();
         for role in Role::ALL {
             let role_name = role.to_string();
             let arguments = ["message-process", "--role", &role_name, "--setup", &setup];
-            let program = Program {
-                executable: executable.clone(),
-                arguments: arguments.map(str::to_owned).to_vec(),
-            };
-            self.processes.set_program(role, program);
-            self.processes.start(role)?;
+            self.cluster
+                .start_service(Process::Service(role), arguments.map(str::to_owned).to_vec())?;
         }
-        let Self {
-            processes, cluster, ..
-        } = self;
-        let registered = async || check_registrations(cluster).await;
-        Ok(processes.wait_until_ready(START_TIMEOUT, registered).await?)
+        self.cluster
+            .wait_for_participants(&[SHOP, STOCK], START_TIMEOUT)
+            .await?;
+        Ok(())
     }
-
-    /// Fails if a process has exited without being killed.
-    pub(super) fn check(&mut self) -> Result<(), BoxError> {
-        self.processes.check()?;
-        match self.cluster.ended().into_iter().next() {
-            Some((member, status)) => Err(ClusterError::Ended { member, status }.into()),
-            None => Ok(()),
-        }
-    }
-}
-
-/// Checks that both participants are registered. The error names the first one that is missing.
-async fn check_registrations(cluster: &Cluster) -> Result<(), String> {
-    let leader = cluster.leader().await.ok_or("there is no leader")?;
-    let status = cluster.status(leader).await.ok_or("the leader does not answer")?;
-    for name in [SHOP, STOCK] {
-        let mut known = status.participants.iter();
-        if !known.any(|participant| participant.participant == name) {
-            return Err(format!("{name} is not registered"));
-        }
-    }
-    Ok(())
 }
 
 /// The URL of another database of the same server.

@@ -347,6 +347,7 @@ fn last_line(folder: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use unanimo_harness::wait_until;
 
     use super::*;
 
@@ -418,14 +419,8 @@ mod tests {
             }
         };
         // The command line of a process that has ended is empty until its parent reaps it.
-        let ended = async {
-            while std::fs::read(&left).is_ok_and(|line| !line.is_empty()) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), ended)
-            .await
-            .unwrap();
+        let has_ended = async || !std::fs::read(&left).is_ok_and(|line| !line.is_empty());
+        wait_until("the end of the shell's child", has_ended).await;
     }
 
     #[tokio::test]

@@ -14,8 +14,9 @@ use jepsen_style_tests::random::Seed;
 use jepsen_style_tests::workload::Executor;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
+use unanimo_harness::PATIENCE;
 
-use crate::{LAYOUT, TIMEOUT};
+use crate::LAYOUT;
 
 /// Serialises these tests. A test of another module may run at the same time, because both mostly wait.
 static SERIAL: Mutex<()> = Mutex::const_new(());
@@ -25,7 +26,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Injects these faults under load, and returns their evidence. Runs in the clients' network namespace.
 async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) -> Vec<InjectedFault> {
-    cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+    cluster.wait_until_healthy(PATIENCE).await.unwrap();
     let writing = write(&cluster, folder);
     let mut random = Seed(seed).stream("faults");
     let mut injected = Vec::new();
@@ -67,7 +68,7 @@ async fn inject(mut cluster: Cluster, folder: &Path, names: &[&str], seed: u64) 
 /// detects damage late.
 async fn recover(cluster: &mut Cluster) {
     loop {
-        match cluster.wait_until_healthy(TIMEOUT).await {
+        match cluster.wait_until_healthy(PATIENCE).await {
             Ok(()) | Err(ClusterError::Ended { .. }) => {}
             Err(error) => panic!("{error}"),
         }

@@ -10,7 +10,6 @@ mod databases;
 mod disks;
 
 use std::path::Path;
-use std::time::Duration;
 
 use jepsen_style_tests::cluster::{Cluster, Layout, Member};
 use jepsen_style_tests::history::{Action, Answer, Call, Recorder, Step, Style};
@@ -21,14 +20,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::rngs::StdRng;
 use tokio::sync::Mutex;
+use unanimo_harness::{PATIENCE, eventually};
 
 const LAYOUT: Layout = Layout {
     coordinators: 3,
     participants: 2,
     replaced: 0,
 };
-/// Timeout for a healthy cluster.
-const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Serialises the tests: each cluster has many processes, and load would cause additional elections.
 static SERIAL: Mutex<()> = Mutex::const_new(());
@@ -36,7 +34,7 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 async fn cluster(folder: &Path) -> Cluster {
     let executable = Path::new(env!("CARGO_BIN_EXE_jepsen-style-tests"));
     let mut cluster = Cluster::start(executable, folder, LAYOUT).unwrap();
-    cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+    cluster.wait_until_healthy(PATIENCE).await.unwrap();
     cluster
 }
 
@@ -67,7 +65,7 @@ async fn inject_all(names: &[&str], seed: u64) {
         let mut fault = fault(name);
         let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
         assert!(evidence.is_some(), "{name} did not happen");
-        cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+        cluster.wait_until_healthy(PATIENCE).await.unwrap();
         assert!(cluster.ended().is_empty());
     }
 }
@@ -94,14 +92,8 @@ async fn an_exit_without_a_fault_is_unexcused() {
     assert!(cluster.unexcused_exits().is_empty());
     let process = cluster.process(Member::Participant(2)).unwrap();
     kill(Pid::from_raw(process.cast_signed()), Signal::SIGKILL).unwrap();
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let exit = loop {
-        if let Some(exit) = cluster.unexcused_exits().pop() {
-            break exit.to_string();
-        }
-        assert!(tokio::time::Instant::now() < deadline, "the exit is not reported");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    };
+    let exit = eventually("the report of the exit", async || cluster.unexcused_exits().pop()).await;
+    let exit = exit.to_string();
     assert!(exit.starts_with("p2 "), "{exit}");
 }
 
@@ -152,7 +144,7 @@ async fn the_memory_fault_takes_effect() {
     let mut cluster = cluster(folder.path()).await;
     let mut fault = fault("memory");
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
-    let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
+    let executor = Executor::new(&cluster, recorder.clone(), PATIENCE).unwrap();
     // Generates load, because an idle process may need no further memory.
     let load = async {
         loop {
@@ -164,7 +156,7 @@ async fn the_memory_fault_takes_effect() {
         for _ in 0..3 {
             let evidence = inject_fault(fault.as_mut(), &mut cluster, &mut random).await;
             assert!(evidence.is_some());
-            cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+            cluster.wait_until_healthy(PATIENCE).await.unwrap();
         }
     };
     tokio::select! {
@@ -179,7 +171,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
     let folder = tempfile::tempdir().unwrap();
     let mut cluster = cluster(folder.path()).await;
     let recorder = Recorder::create(&folder.path().join("history.jsonl")).unwrap();
-    let executor = Executor::new(&cluster, recorder.clone(), TIMEOUT).unwrap();
+    let executor = Executor::new(&cluster, recorder.clone(), PATIENCE).unwrap();
     let mut executor = executor.with_membership_changes(cluster.follow());
     let mut random = Seed(4).stream("faults");
     let mut fault = fault("membership");
@@ -189,7 +181,7 @@ async fn clients_and_participants_continue_after_every_node_was_replaced() {
             .unwrap();
         let votes = format!("c{} is a voter, c{replaced} is not", replaced + 3);
         assert!(evidence.contains(&votes), "{evidence}");
-        cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+        cluster.wait_until_healthy(PATIENCE).await.unwrap();
     }
     assert_eq!(cluster.layout().nodes().collect::<Vec<_>>(), [4, 5, 6]);
     let former = [1, 2, 3].map(Member::Coordinator);
@@ -242,7 +234,7 @@ async fn a_fault_without_an_effect_has_no_evidence() {
         }
     }
     assert_eq!(clock.end(&mut cluster).await.unwrap(), None);
-    cluster.wait_until_healthy(TIMEOUT).await.unwrap();
+    cluster.wait_until_healthy(PATIENCE).await.unwrap();
 }
 
 #[test]
