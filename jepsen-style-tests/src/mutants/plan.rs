@@ -117,34 +117,90 @@ pub(super) fn all_are_needed(mutant: Mutant) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::path::{Path, PathBuf};
 
+    use toml::Table;
+
     use super::*;
+    use crate::{nemesis, workload};
 
-    /// All files below `path`, or `path` itself if it is a file.
-    fn sources(path: &Path) -> Vec<PathBuf> {
-        let Ok(entries) = std::fs::read_dir(path) else {
-            return Vec::from([path.to_owned()]);
-        };
-        let entries = entries.map(|entry| entry.unwrap().path());
-        entries.flat_map(|entry| sources(&entry)).collect()
+    fn manifest(folder: &Path) -> Table {
+        fs::read_to_string(folder.join("Cargo.toml"))
+            .unwrap()
+            .parse()
+            .unwrap()
     }
 
-    /// Whether any identifier in the sources, as `folder::file::name`, contains the filter. Checks all
-    /// identifiers, not just function names, because macros define some of the tests.
-    fn selects(filter: &str, sources: &[PathBuf]) -> bool {
-        sources.iter().any(|file| {
-            let module = file.with_extension("").to_str().unwrap().replace('/', "::");
-            let text = std::fs::read_to_string(file).unwrap();
-            let mut names = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            names.any(|name| format!("{module}::{name}").contains(filter))
-        })
+    /// The folder of a package of the workspace.
+    fn folder_of(package: &str) -> PathBuf {
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let root = manifest(&workspace);
+        let members = root["workspace"]["members"].as_array().unwrap().iter();
+        let mut folders = members.map(|member| workspace.join(member.as_str().unwrap()));
+        let found = folders.find(|folder| manifest(folder)["package"]["name"].as_str() == Some(package));
+        found.unwrap_or_else(|| panic!("the workspace has no package {package}"))
     }
 
+    /// The full names of the tests in a formatted source file and its submodules, which are in `folder`.
+    ///
+    /// Cargo would list them only after a build of several minutes. A name on a line of its own in the call
+    /// of a macro counts as a test, because that is how the transcripts are declared.
+    fn test_names(file: &Path, folder: &Path) -> Vec<String> {
+        let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        let is_name = |word: &str| !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || c == '_');
+        let mut names = Vec::new();
+        let (mut inline_module, mut path, mut in_macro, mut is_test) = (String::new(), None, false, false);
+        for line in text.lines() {
+            let item = line.trim_start();
+            let is_top_level = item == line;
+            let item = ["pub ", "pub(crate) ", "pub(super) ", "async "]
+                .iter()
+                .fold(item, |item, word| item.trim_start_matches(word));
+            let between = |start: &str, end: &str| item.strip_prefix(start)?.strip_suffix(end);
+            if line == "}" {
+                (inline_module, in_macro) = (String::new(), false);
+            } else if item == "#[test]" || item.starts_with("#[tokio::test") {
+                is_test = true;
+            } else if is_test && let Some(function) = item.strip_prefix("fn ") {
+                names.push(format!("{inline_module}{}", function.split('(').next().unwrap()));
+                is_test = false;
+            } else if in_macro && is_name(item) {
+                names.push(format!("{inline_module}{item}"));
+            } else if !is_top_level {
+                continue;
+            } else if item.ends_with("! {") {
+                in_macro = true;
+            } else if let Some(relative) = between("#[path = \"", "\"]") {
+                path = Some(file.with_file_name(relative));
+            } else if let Some(module) = between("mod ", " {") {
+                inline_module = format!("{module}::");
+            } else if let Some(module) = between("mod ", ";") {
+                let inner = match path.take() {
+                    Some(file) => test_names(&file, file.parent().unwrap()),
+                    None => test_names(&module_file(folder, module, "mod.rs"), &folder.join(module)),
+                };
+                names.extend(inner.iter().map(|name| format!("{module}::{name}")));
+            }
+        }
+        names
+    }
+
+    /// `NAME.rs` if it exists, and otherwise `NAME/INDEX`.
+    fn module_file(folder: &Path, name: &str, index: &str) -> PathBuf {
+        let file = folder.join(format!("{name}.rs"));
+        if file.exists() {
+            file
+        } else {
+            folder.join(name).join(index)
+        }
+    }
+
+    /// A campaign is too long to run after each change, so a renamed test would otherwise be noticed late.
     #[test]
     fn every_detector_selects_a_test() {
-        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for detector in Mutant::ALL.into_iter().flat_map(of) {
+        let mut unmatched = Vec::new();
+        for detector in Mutant::ALL.into_iter().chain([Mutant::F1]).flat_map(of) {
             let Detector::Tests {
                 package,
                 program,
@@ -153,22 +209,46 @@ mod tests {
             else {
                 continue;
             };
-            let package = workspace.join(package.trim_start_matches("unanimo-"));
-            let sources = match program {
-                None => sources(&package.join("src")),
-                Some(program) if package.join("tests").join(program).join("main.rs").exists() => {
-                    sources(&package.join("tests").join(program))
-                }
-                Some("model") => [package.join("tests/model.rs"), package.join("tests/exhaustive")]
-                    .iter()
-                    .flat_map(|path| sources(path))
-                    .collect(),
-                Some(program) => Vec::from([package.join("tests").join(format!("{program}.rs"))]),
+            let folder = folder_of(package);
+            let has_feature = manifest(&folder)["features"].get("mutants").is_some();
+            assert!(has_feature, "{package} lacks the feature `mutants`");
+            let root = match program {
+                None => folder.join("src/lib.rs"),
+                Some(program) => module_file(&folder.join("tests"), program, "main.rs"),
             };
-            assert!(
-                selects(filter, &sources),
-                "no test of {package:?} contains {filter:?}"
-            );
+            let names = test_names(&root, root.parent().unwrap());
+            if !names.iter().any(|name| name.contains(filter)) {
+                unmatched.push(detector.to_string());
+            }
+        }
+        assert!(unmatched.is_empty(), "these select no test: {unmatched:#?}");
+    }
+
+    #[test]
+    fn only_tests_are_listed_under_their_full_names() {
+        let sources = folder_of("jepsen-style-tests").join("src");
+        let names = test_names(&sources.join("lib.rs"), &sources);
+        let is_listed = |name: &str| names.iter().any(|listed| listed == name);
+        assert!(is_listed("mutants::plan::tests::every_detector_selects_a_test"));
+        assert!(is_listed(
+            "mutants::detector::tests::a_timeout_kills_the_process_group"
+        ));
+        assert!(!is_listed("mutants::plan::tests::module_file"));
+    }
+
+    #[test]
+    fn every_run_names_a_known_workload_and_known_faults() {
+        let (workloads, faults) = (workload::all(), nemesis::all());
+        for detector in Mutant::ALL.into_iter().flat_map(of) {
+            if let Detector::Run { workload, nemesis } = detector {
+                assert!(
+                    workloads.iter().any(|known| known.name() == workload),
+                    "{detector}"
+                );
+                for name in nemesis.split(',') {
+                    assert!(faults.iter().any(|known| known.name() == name), "{detector}");
+                }
+            }
         }
     }
 
