@@ -1,4 +1,12 @@
-//! One run: cluster, load, faults, evidence and verdict.
+//! One run, from the start of the cluster to the verdict.
+//!
+//! 1. The cluster starts, and the workload's opening state is committed. The history begins after that.
+//! 2. Clients send requests while `faults` injects one fault after another.
+//! 3. The clients stop. The run collects the evidence from the running processes, and then from their files.
+//! 4. The checkers judge the history against the evidence.
+//!
+//! A fault that fails, or a process that exits without an excuse, does not discard the run. It is recorded as
+//! a problem, which rules out the verdict *valid*, and the checkers still look for violations.
 
 mod faults;
 

@@ -1,5 +1,10 @@
 //! Checks a run, using only its history and the evidence collected afterwards.
 //!
+//! Each [`Checker`] looks for one kind of violation, and touches no process, so the folder of an old run can
+//! be checked again. The checkers are grouped by subject: `outcomes` (decisions and answers), `effects` (the
+//! participants' data), `failures` (how processes respond to faults) and `liveness` (progress). A checker
+//! that lacks evidence says so through `needs`, and the verdict is then unknown instead of valid.
+//!
 //! # Conventions for the names and evidence of faults
 //!
 //! A fault's name consists of words joined by `-`. The checkers classify a fault by these words:

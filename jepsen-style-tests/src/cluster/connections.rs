@@ -1,4 +1,4 @@
-//! Connections of the harness, each authenticated with the certificate of the caller's role.
+//! Connections of the rig, each authenticated with the certificate of the caller's role.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use super::{Layout, Member};
 /// The name in the certificate of all clients.
 const CLIENTS: &str = "clients";
 
-/// The role in which the harness calls a process.
+/// The role in which the rig calls a process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caller {
     /// A coordinator node.
@@ -40,14 +40,14 @@ impl fmt::Display for Caller {
     }
 }
 
-/// Makes the connections of the harness. Clones share the certificates.
+/// Makes the connections of the rig. Clones share the certificates.
 #[derive(Clone)]
 pub struct Connections {
     /// A connector with the certificate of each role. None if the run uses plain text.
     certified: Option<Arc<BTreeMap<Caller, TlsConnector>>>,
 }
 
-/// The harness cannot create or load its certificates.
+/// The rig cannot create or load its certificates.
 #[derive(Debug, Error)]
 pub enum ConnectionsError {
     /// The certificates cannot be created.
@@ -116,7 +116,7 @@ impl Connections {
         match certified.get(caller) {
             Some(connector) => Ok(Arc::new(connector.clone())),
             None => {
-                let problem = format!("the harness has no certificate for {caller}");
+                let problem = format!("the rig has no certificate for {caller}");
                 Err(BadAddress::unusable(address, problem))
             }
         }

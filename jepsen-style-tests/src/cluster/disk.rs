@@ -33,7 +33,7 @@ pub fn unavailable() -> Option<String> {
     tried.clone()
 }
 
-/// Unmounts disks left behind by harness processes that have exited.
+/// Unmounts disks left behind by runs that have exited.
 pub fn sweep() {
     let Ok(devices) = fs::read_dir("/sys/block") else {
         return;

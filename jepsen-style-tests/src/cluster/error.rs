@@ -65,7 +65,7 @@ pub enum DatabaseError {
     /// The server cannot be run.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// The harness cannot occupy the server's connections.
+    /// The rig cannot occupy the server's connections.
     #[error("cannot occupy the server's connections: {0}")]
     System(#[from] io::Error),
     /// A statement of the administrator failed.

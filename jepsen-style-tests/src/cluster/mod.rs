@@ -1,4 +1,17 @@
-//! The processes: coordinators and participants, each with an address, a data folder and a log of its own.
+//! The processes of a run: coordinators and participants, each with an address, a data folder and a log.
+//!
+//! `unanimo-harness` starts and signals the processes, writes the nodes' configuration, and provides
+//! certificates and database servers. Its own `Cluster` runs everything on the loopback interface and on one
+//! disk, and fails when a process exits. Faults need more, which [`Cluster`] adds:
+//!
+//! - A [`Topology`] puts each process into a network namespace or behind a proxy, so that a fault can cut the
+//!   link between any two.
+//! - Each process may have a [`Disk`] of its own, which a fault can fill or shut down.
+//! - A fault may excuse the exit of a process. Any other exit is a finding.
+//! - Each fault starts from a healthy cluster, which [`Cluster::wait_until_healthy`] defines.
+//!
+//! A wait that times out returns an error here, unlike those that tests take from `unanimo-harness`, which
+//! panic. A run in which the cluster does not recover still has to collect its evidence and write its report.
 
 mod config;
 mod connections;

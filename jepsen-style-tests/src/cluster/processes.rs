@@ -206,7 +206,7 @@ impl Cluster {
         &self.addresses
     }
 
-    /// The connections of the harness.
+    /// The connections of the rig.
     pub fn connections(&self) -> &Connections {
         &self.connections
     }

@@ -46,7 +46,7 @@ impl Cluster {
         self.ask(Member::Participant(participant), ask).await
     }
 
-    /// The offset of a process's clock from the harness's, in milliseconds, if the process answers. The
+    /// The offset of a process's clock from the rig's, in milliseconds, if the process answers. The
     /// result is a range, because the process reads its clock at some point between the request and the
     /// reply.
     pub async fn clock_offset_ms(&self, member: Member) -> Option<RangeInclusive<i64>> {

@@ -30,7 +30,7 @@ pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
 pub struct Event {
     /// Its position in the history, from 0.
     pub index: u64,
-    /// Nanoseconds since the start of the run, by the harness's monotonic clock.
+    /// Nanoseconds since the start of the run, by the rig's monotonic clock.
     pub time_ns: u64,
     /// The logical client process, as in Jepsen. It runs at most one operation at a time.
     pub process: Process,

@@ -3,7 +3,7 @@
 //!
 //! Each operation has one line for its invocation and one for its completion. `ok`: it took effect, with this
 //! answer. `fail`: it had no effect and never will. `info`: the outcome is unknown, as for an operation
-//! without a completion. Times are from the harness's monotonic clock, so an operation that completed before
+//! without a completion. Times are from the rig's monotonic clock, so an operation that completed before
 //! another was invoked precedes it.
 
 mod event;

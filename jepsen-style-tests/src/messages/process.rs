@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// processes.
 const IN_FLIGHT: usize = 50;
 
-/// Arguments of a process, which the harness starts.
+/// Arguments of a process, which the rig starts.
 #[derive(Debug, clap::Args)]
 pub struct ProcessArguments {
     #[arg(long, value_enum)]

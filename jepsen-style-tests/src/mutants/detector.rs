@@ -286,16 +286,16 @@ const ENDED: &str = "exited on its own";
 /// Checkers that may report a violation merely because a process is down.
 const LIVENESS_CHECKERS: [&str; 3] = ["in-doubt", "availability", "non-triviality"];
 
-/// The violations of an invalid run; None if a problem of the harness may explain them.
+/// The violations of an invalid run; None if a problem of the rig may explain them.
 ///
-/// A harness failure may look like a violation. An unexpected exit is a failure of the product, so it does
+/// A rig failure may look like a violation. An unexpected exit is a failure of the product, so it does
 /// not void the run. But the exit makes other processes wait, so the findings of `LIVENESS_CHECKERS` count
 /// only if no fault had affected the exited process.
 fn conclusive_violations(result: &Value) -> Option<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let mut problems: Vec<String> = list(&result["problems"]).iter().map(text).collect();
-    // A symptom of the planted bug, not a problem of the harness.
+    // A symptom of the planted bug, not a problem of the rig.
     problems.retain(|what| what != FINAL_CALL_BLOCKED);
     if !problems.iter().all(|what| what.contains(ENDED)) {
         return None;

@@ -1,4 +1,14 @@
-//! Fault injection. Every fault provides evidence that it had an effect.
+//! The faults. *Nemesis* is Jepsen's word for the part of a test that injects them.
+//!
+//! A run injects one [`Fault`] at a time, while clients keep working. The fault begins on a healthy cluster,
+//! lasts for a random time, and then removes its cause and waits for the cluster to recover.
+//!
+//! An injection can fail silently: a partition may drop no packet, or a disk error may hit no write. The run
+//! would then pass although it has tested nothing. So each fault ends by returning a [`FaultEffect`], the
+//! evidence that it happened, and a run is not valid if a planned fault left none.
+//!
+//! To add a fault, implement [`Fault`] and list it in [`all`]. Its name matters, because the
+//! [checkers](crate::checker) derive from it what they have to excuse.
 
 mod clock;
 mod database;

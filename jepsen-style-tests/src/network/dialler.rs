@@ -9,7 +9,7 @@ use super::Host;
 use super::socket_inode::{connection_end, listener};
 
 /// Maps connections to the hosts that opened them. A process is identified by its listen address; the
-/// harness's own connections belong to the clients' host.
+/// rig's own connections belong to the clients' host.
 #[derive(Default)]
 pub(super) struct Diallers {
     /// The processes found so far. They are searched first, because they open most connections.
@@ -53,7 +53,7 @@ impl Diallers {
     }
 }
 
-/// The inodes of a process's sockets. Empty for processes that the harness may not inspect.
+/// The inodes of a process's sockets. Empty for processes that the rig may not inspect.
 fn inodes(process: &str) -> BTreeSet<u64> {
     let Ok(files) = fs::read_dir(format!("/proc/{process}/fd")) else {
         return BTreeSet::new();

@@ -10,7 +10,7 @@ use crate::member::Member;
 pub enum Host {
     /// One of the processes.
     Member(Member),
-    /// All clients and the harness's status calls.
+    /// All clients and the rig's status calls.
     Clients,
 }
 

@@ -46,7 +46,8 @@ pub struct RunResult {
     pub faults: Vec<InjectedFault>,
     /// Planned faults that had no effect, or that this machine does not support.
     pub faults_missing: Vec<String>,
-    /// Harness errors, unexpected process exits, and a blocked final transaction. Any of them fails the run.
+    /// Errors of the rig, unexpected process exits, and a blocked final transaction. Any of them fails the
+    /// run.
     pub problems: Vec<String>,
 }
 

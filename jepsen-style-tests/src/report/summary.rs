@@ -34,7 +34,7 @@ pub struct Summary {
     pub faults_missing: Vec<String>,
     /// All violations.
     pub violations: Vec<ReportedViolation>,
-    /// Missing evidence, and problems of the harness.
+    /// Missing evidence, and problems of the rig.
     pub missing: Vec<String>,
     /// Time in doubt at participants whose clocks were not changed. Absent if there is no such participant.
     pub in_doubt_ms: Option<Quantiles>,
@@ -117,7 +117,7 @@ fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
     findings.violations.iter().map(reported).collect()
 }
 
-/// Problems of the harness and missing evidence, each prefixed with its source. Missing faults are not
+/// Problems of the rig and missing evidence, each prefixed with its source. Missing faults are not
 /// included.
 pub(super) fn missing(result: &RunResult) -> Vec<String> {
     let checkers = result.findings.iter().flat_map(|findings| {

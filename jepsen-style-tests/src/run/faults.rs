@@ -53,7 +53,7 @@ pub(super) fn take_unavailable(faults: &mut Vec<Box<dyn Fault>>) -> Vec<String> 
 struct FaultInjector {
     recorder: Recorder,
     injected: Vec<InjectedFault>,
-    /// Harness errors and unexpected process exits.
+    /// Errors of the rig and unexpected process exits.
     problems: Vec<String>,
 }
 

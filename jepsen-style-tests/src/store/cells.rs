@@ -1,5 +1,5 @@
-//! The resource manager of the fault tests. Unlike the reference bank (`bank-transfer`), it supports reads,
-//! appends and lock queues, so that checkers can observe its isolation.
+//! The resource manager of a store that keeps its cells in its data folder. It supports reads, appends and
+//! lock queues, so that checkers can observe its isolation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,6 +6,11 @@
 //! the same batch as the change, as evidence of the effect.
 //!
 //! The cells are in the store's data folder, or in a database.
+//!
+//! The store is not the reference bank of `examples/bank-transfer`, because balances show too little. A total
+//! is the same in whichever order transfers ran, so the check of isolation needs lists that transactions
+//! append to and read. The faults also need a `tap` that withholds and replays the coordinators' calls, and a
+//! `reply_log` of each vote. The [`bank` workload](crate::workload) is therefore only a way to use cells.
 
 mod backend;
 mod cells;

@@ -1,4 +1,13 @@
-//! The operations of clients, and their execution.
+//! What the clients of a run do.
+//!
+//! A [`Workload`] chooses operations so that a certain kind of bug leaves a trace: `bank` and `booking` keep
+//! a total constant, `append` reveals the order of transactions, `register` races queries against a decision,
+//! and `keys` repeats requests. All of them work on the cells of the [store](crate::store).
+//!
+//! A workload does no IO. Each client has a [`Work`], which returns the next [`Request`] and is told the
+//! answer. The [`Executor`] sends the request through the client library, and records it in the
+//! [history](crate::history). It alone decides whether an error means "had no effect" or "unknown", and the
+//! checkers rely on that.
 
 mod append;
 mod bank;

@@ -1,4 +1,5 @@
-//! Checkers of the participants' data.
+//! Checkers of the participants' data: each commit was applied once, nothing else was applied, and the result
+//! is that of some serial order.
 
 pub(super) mod append;
 pub(super) mod conservation;

@@ -9,7 +9,7 @@ use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind};
 use crate::nemesis::InjectedFault;
 
-/// Recovery time starts when the cause of the fault is removed, not when the harness sees a healthy cluster.
+/// Recovery time starts when the cause of the fault is removed, not when the rig sees a healthy cluster.
 /// A run does not start the next fault until a transaction has committed or the wait for a commit has timed
 /// out.
 ///
@@ -325,7 +325,7 @@ mod tests {
         // The interval after the election is too short for a conclusion.
         run.faults[0].healed_ns = Some(4_900 * MS);
         run.assert(&Availability, &[]);
-        // The harness was slow to find the leader, so the fault started later.
+        // The rig was slow to find the leader, so the fault started later.
         run.faults[0].healed_ns = Some(9_000 * MS);
         run.faults[0].in_force_ns = Some(6_000 * MS);
         run.assert(&Availability, &[]);
@@ -336,7 +336,7 @@ mod tests {
         let mut run = SyntheticRun::new();
         add_commits(&mut run, 0..10);
         add_commits(&mut run, 200..210);
-        // Killed at 1 s, restarted at 3 s; the harness saw a healthy cluster at 19.9 s, with a commit right
+        // Killed at 1 s, restarted at 3 s; the rig saw a healthy cluster at 19.9 s, with a commit right
         // after.
         run.fault("kill-all", 1_000, 19_900, Some("killed"));
         run.assert(&Availability, &[]);

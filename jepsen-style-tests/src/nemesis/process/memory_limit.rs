@@ -104,7 +104,7 @@ fn parent() -> io::Result<(&'static Path, &'static ControlFiles)> {
     Err(io::Error::other("no memory controller found"))
 }
 
-/// Removes the groups of harnesses that have exited. Groups with processes are kept.
+/// Removes the groups of runs that have exited. Groups with processes are kept.
 fn sweep(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name();
