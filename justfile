@@ -2,10 +2,10 @@
 
 check:
     cargo fmt --all -- --check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --all-targets -- -D warnings
+    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps
     ./test
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
 
 fix:
     cargo fmt --all
-    cargo clippy --workspace --all-targets --fix --allow-dirty
+    cargo clippy --all-targets --fix --allow-dirty

@@ -6,168 +6,46 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The crates of the workspace, each with its allowed dependencies in the workspace.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 28] = [
-    ("unanimo-core", &[]),
-    // No dependency on drivers, wire format or disk, so that it compiles in seconds.
-    ("unanimo-simulation", &["unanimo-core"]),
-    ("unanimo-journal", &[]),
-    ("unanimo-table", &[]),
-    ("unanimo-trace", &[]),
-    ("unanimo-dial", &["unanimo-core", "unanimo-trace"]),
-    (
-        "unanimo-proto",
-        &["unanimo-core", "unanimo-dial", "unanimo-trace"],
-    ),
+/// The crates that are shipped, each with the crates of the workspace that it may depend on, without their
+/// prefix `unanimo-`. Tests may use any crate.
+const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
+    ("core", ""),
+    ("journal", ""),
+    ("table", ""),
+    ("trace", ""),
+    ("dial", "core trace"),
+    ("proto", "core trace"),
+    ("transport", "core dial proto trace"),
+    ("client", "core proto trace transport"),
+    ("coordinator", "core journal proto table trace transport"),
+    ("participant", "client core journal proto table trace transport"),
+    ("testkit", "core journal participant proto table transport"),
     // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a
     // journal.
-    (
-        "unanimo-sql",
-        &["unanimo-harness", "unanimo-core", "unanimo-dial", "unanimo-sql"],
-    ),
-    (
-        "unanimo-client",
-        &["unanimo-core", "unanimo-proto", "unanimo-trace"],
-    ),
-    (
-        "unanimo-coordinator",
-        &[
-            // Only the tests use a client. They also enable a feature of their own crate.
-            "unanimo-client",
-            "unanimo-coordinator",
-            "unanimo-core",
-            "unanimo-journal",
-            "unanimo-proto",
-            "unanimo-table",
-            "unanimo-trace",
-        ],
-    ),
-    (
-        "unanimo-participant",
-        &[
-            "unanimo-client",
-            "unanimo-core",
-            "unanimo-journal",
-            "unanimo-proto",
-            "unanimo-table",
-            "unanimo-trace",
-        ],
-    ),
-    (
-        "unanimo-testkit",
-        &[
-            "unanimo-core",
-            "unanimo-journal",
-            "unanimo-participant",
-            "unanimo-proto",
-            "unanimo-table",
-        ],
-    ),
-    // The tests of the database crates run a coordinator and a database server.
-    (
-        "unanimo-postgres",
-        &[
-            "unanimo-harness",
-            "unanimo-client",
-            "unanimo-coordinator",
-            "unanimo-core",
-            "unanimo-participant",
-            "unanimo-proto",
-            "unanimo-sql",
-            "unanimo-testkit",
-        ],
-    ),
-    ("unanimo-postgres-sqlx", ADAPTER),
-    ("unanimo-postgres-sqlx08", ADAPTER),
-    (
-        "unanimo-mariadb",
-        &[
-            "unanimo-harness",
-            "unanimo-client",
-            "unanimo-coordinator",
-            "unanimo-core",
-            "unanimo-participant",
-            "unanimo-proto",
-            "unanimo-sql",
-            "unanimo-testkit",
-        ],
-    ),
-    // Each driver, and the database of each relay, is behind a feature. The tests enable all of them.
-    (
-        "unanimo-messages",
-        &[
-            "unanimo-harness",
-            "unanimo-client",
-            "unanimo-coordinator",
-            "unanimo-core",
-            "unanimo-mariadb",
-            // The tests enable a feature of their own crate.
-            "unanimo-messages",
-            "unanimo-participant",
-            "unanimo-postgres",
-            "unanimo-sql",
-            "unanimo-trace",
-        ],
-    ),
-    ("unanimo-messages-kafka", BROKER),
-    ("unanimo-messages-nats", BROKER),
-    ("unanimo-messages-redis", BROKER),
-    ("unanimo-messages-rabbitmq", BROKER),
-    ("unanimo-messages-pubsub", BROKER),
-    ("unanimo-messages-sqs", BROKER),
-    ("unanimo-messages-webhooks", BROKER),
+    ("sql", "core dial trace"),
+    ("postgres", "core participant sql trace"),
+    ("postgres-sqlx", "participant postgres sql"),
+    ("postgres-sqlx08", "participant postgres sql"),
+    ("mariadb", "core participant sql trace"),
+    // The client is behind a feature.
+    ("messages", "client core sql trace"),
+    ("messages-kafka", "messages"),
+    ("messages-nats", "messages"),
+    ("messages-pubsub", "messages"),
+    ("messages-rabbitmq", "messages"),
+    ("messages-redis", "messages"),
+    ("messages-sqs", "messages"),
+    ("messages-webhooks", "messages"),
     // A program, which reuses the log, the signal handling and the metrics port of the coordinator.
     (
-        "unanimo-messages-command",
-        &[
-            "unanimo-harness",
-            "unanimo-coordinator",
-            "unanimo-core",
-            "unanimo-messages",
-            "unanimo-messages-kafka",
-            "unanimo-messages-nats",
-            "unanimo-messages-pubsub",
-            "unanimo-messages-rabbitmq",
-            "unanimo-messages-redis",
-            "unanimo-messages-sqs",
-            "unanimo-sql",
-        ],
+        "messages-command",
+        "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs sql",
     ),
-    // The code uses only the first three; the others are for the tests and the examples of the readme.
-    (
-        "unanimo-http",
-        &[
-            "unanimo-core",
-            "unanimo-messages",
-            "unanimo-sql",
-            "unanimo-harness",
-            "unanimo-client",
-            "unanimo-http",
-        ],
-    ),
-    // The examples depend on this crate, so it may use only crates that they already use.
-    ("unanimo-harness", &["unanimo-coordinator", "unanimo-core"]),
-    // This crate has no code.
-    ("workspace-hack", &[]),
+    ("http", "core messages sql trace"),
 ];
 
-/// The dependencies of an adapter for a PostgreSQL driver. It runs the tests of `unanimo-postgres`.
-const ADAPTER: &[&str] = &[
-    "unanimo-harness",
-    "unanimo-client",
-    "unanimo-coordinator",
-    "unanimo-core",
-    "unanimo-participant",
-    "unanimo-postgres",
-    "unanimo-sql",
-    "unanimo-testkit",
-];
-
-/// The dependencies of a crate for a message broker.
-const BROKER: &[&str] = &["unanimo-harness", "unanimo-messages"];
-
-/// Folders of top-level crates, which may use all others.
-const TOP_LEVEL_FOLDERS: [&str; 5] = ["examples", "full-stack", "jepsen-style-tests", "bench", "testing"];
+/// Folders of the crates that are not shipped, which may use all others.
+const TOP_LEVEL_FOLDERS: [&str; 3] = ["examples", "jepsen-style-tests", "testing"];
 
 /// The external dependencies of `core`. None of them has a clock, IO or randomness.
 const CORE_DEPENDENCIES: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
@@ -244,12 +122,18 @@ fn wrong_edges(one: &Crate, crates: &[Crate]) -> Vec<String> {
     if TOP_LEVEL_FOLDERS.contains(&top) {
         return Vec::new();
     }
-    let Some((_, allowed)) = ALLOWED_DEPENDENCIES.iter().find(|(name, _)| *name == one.name) else {
+    let short = |name: &str| name.trim_start_matches("unanimo-").to_owned();
+    let Some((_, allowed)) = ALLOWED_DEPENDENCIES
+        .iter()
+        .find(|(name, _)| *name == short(&one.name))
+    else {
         return vec![format!("{}: add the crate to ALLOWED_DEPENDENCIES", one.name)];
     };
-    let ours = |name: &&String| crates.iter().any(|other| other.name == **name);
-    let all = one.dependencies.iter().chain(&one.test_dependencies);
-    let wrong = all.filter(ours).filter(|name| !allowed.contains(&name.as_str()));
+    let ours = one
+        .dependencies
+        .iter()
+        .filter(|name| crates.iter().any(|other| other.name == **name));
+    let wrong = ours.filter(|name| !allowed.split(' ').any(|allowed| allowed == short(name)));
     wrong
         .map(|name| format!("{} must not depend on {name}", one.name))
         .collect()
@@ -360,7 +244,7 @@ fn read_crate(root: &Path, folder: &str) -> Crate {
     let sources = paths
         .into_iter()
         .map(source)
-        .filter(|(path, _)| !path.starts_with("core/tests/layering/"));
+        .filter(|(path, _)| path != "core/tests/layering.rs");
     let mut dependencies = names_in(&manifest, "dependencies");
     dependencies.extend(names_in(&manifest, "build-dependencies"));
     Crate {
@@ -589,7 +473,8 @@ fn every_violation_is_found() {
     for (one, expected) in cases {
         let name = one.name.clone();
         let mut crates = vec![one];
-        for (other, _) in ALLOWED_DEPENDENCIES.iter().filter(|(other, _)| *other != name) {
+        let others = ALLOWED_DEPENDENCIES.map(|(other, _)| format!("unanimo-{other}"));
+        for other in others.iter().filter(|other| **other != name) {
             crates.push(fake_crate(other, other, &[], ("x.rs", "")));
         }
         let found = violations(&crates);
