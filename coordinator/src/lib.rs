@@ -38,9 +38,10 @@ pub use commands::{
     TransactionList, TransactionQuery, duration, follow_revocations,
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
+pub use ids::{IdSource, RandomIds};
 pub use node::{
-    ExportError, IdSource, IncomingConnections, Parts, RandomIds, RunError, export_metrics, run, run_from,
-    run_with, watch_exporter,
+    ExportError, IncomingConnections, Parts, RunError, export_metrics, run, run_from, run_with,
+    watch_exporter,
 };
 pub use page::{LocalPage, PageError};
 pub use process::{

@@ -39,7 +39,7 @@ use unanimo_proto::v1::DecisionSample;
 use unanimo_transport::{Clock, Connector};
 
 use crate::config::{LimitsConfig, LiveLimits, RetentionConfig};
-use crate::node::IdSource;
+use crate::ids::IdSource;
 use crate::raft::Replica;
 use audit::Auditor;
 pub(crate) use audit::CommandFailure;

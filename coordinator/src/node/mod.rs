@@ -23,7 +23,6 @@ use unanimo_transport::Acceptor;
 use crate::cluster::{Bootstrap, ClusterNodes, LocalNode, OwnAddress};
 use crate::config::{Config, LiveLimits, TlsConfig};
 use crate::driver::Driver;
-pub use crate::ids::{IdSource, RandomIds};
 use crate::process::{DiskSpaceReader, ReloadSignal};
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};

@@ -27,7 +27,7 @@ use super::DriverError;
 use super::participant_calls::Participants;
 use super::transaction_usage::TransactionUsage;
 use crate::config::{LiveLimits, RetentionConfig};
-use crate::node::IdSource;
+use crate::ids::IdSource;
 use crate::raft::Replica;
 use cluster_time::ClusterTime;
 use leader::LeaderState;

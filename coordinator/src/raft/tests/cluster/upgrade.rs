@@ -22,7 +22,7 @@ use super::node::DEADLINE;
 use super::single_node::{single_node_parts, start_leader, start_single_node};
 use crate::config::{LimitsConfig, LiveLimits, RetentionConfig};
 use crate::driver::{Driver, DriverError};
-use crate::node::RandomIds;
+use crate::ids::RandomIds;
 use crate::raft::tests::fixture::{cluster_id, decide};
 use crate::raft::{MembershipError, NodeId, ProposeError, Replica};
 
