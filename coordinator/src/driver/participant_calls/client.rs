@@ -18,11 +18,10 @@ use unanimo_proto::{
 use unanimo_trace::Span;
 use unanimo_transport::Connector;
 
-use super::affinity::Affinities;
+use super::address_state::Usability;
 use super::connection::ParticipantConnection;
 use super::delivery_window::DeliveryWindows;
-use super::failing_address::{self, FailingAddress};
-use super::failover;
+use super::failover::{self, Affinities};
 use super::health::{FaultyReply, HealthRegistry, HealthReport, ParticipantHealth};
 use super::messages::MemberCall;
 use crate::driver::transaction_usage::TransactionUsage;
@@ -82,7 +81,7 @@ impl Participants {
         self.health.report(participant)
     }
 
-    pub(super) fn health_record(&self, participant: &ParticipantId) -> Arc<ParticipantHealth> {
+    pub(crate) fn health_record(&self, participant: &ParticipantId) -> Arc<ParticipantHealth> {
         self.health.of(participant)
     }
 
@@ -155,9 +154,19 @@ impl Participants {
                 true => self.fail_over(participant, connection, error),
                 false => error,
             });
-        connection.note_health(call.reply(), &input);
-        if input.is_ok() && connection.end_probation() {
-            tracing::info!(%participant, address = connection.address(), "participant address reachable again");
+        match &input {
+            Ok(_) => {
+                let has_recovered = connection.state().note_success();
+                connection.health().note_success(call.reply());
+                if has_recovered {
+                    tracing::info!(%participant, address = connection.address(), "participant address reachable again");
+                }
+            }
+            // The participant does not count as failing, because it answers at another address.
+            Err(error) if failover::can_fail_over(error) => {}
+            Err(error) => connection
+                .health()
+                .note_failure(call.reply(), connection.address(), error),
         }
         input
     }
@@ -306,18 +315,27 @@ impl Participants {
         if let Some(connection) = same.find(|connection| !connection.is_outdated(renewals)) {
             return Ok(Arc::clone(connection));
         }
-        let connection = self.connect(participant, address, None)?;
+        let connection = self.connect(participant, address)?;
         let known = connections.entry(participant.clone()).or_default();
         known.retain(|other| other.address() != address);
         known.push(Arc::clone(&connection));
         Ok(connection)
     }
 
+    /// A new connection, which the caller keeps for itself or adds to the shared ones.
     pub(super) fn connect(
         &self,
         participant: &ParticipantId,
         address: &str,
-        failing: Option<FailingAddress>,
+    ) -> Result<Arc<ParticipantConnection>, Status> {
+        self.open(participant, address, false)
+    }
+
+    fn open(
+        &self,
+        participant: &ParticipantId,
+        address: &str,
+        has_failed: bool,
     ) -> Result<Arc<ParticipantConnection>, Status> {
         let health = self.health.of(participant);
         let renewals = self.connector.renewals();
@@ -331,11 +349,12 @@ impl Participants {
             })?;
         let (address, identity) = (address.to_owned(), self.identity.clone());
         Ok(Arc::new(ParticipantConnection::new(
+            participant,
             address,
             (channel, renewals),
             identity,
             health,
-            failing,
+            has_failed,
         )))
     }
 
@@ -356,7 +375,7 @@ impl Participants {
             addresses.iter().all(|address| address != known.address())
         }) {
             if let Addresses::Shared(_) = addresses {
-                stale.fail_calls();
+                stale.state().mark_dead();
             }
         }
     }
@@ -365,7 +384,7 @@ impl Participants {
     pub(crate) fn failing_addresses(&self, participant: &ParticipantId) -> Vec<String> {
         let connections = self.connections();
         let known = connections.get(participant).into_iter().flatten();
-        let failing = known.filter(|connection| connection.is_failing());
+        let failing = known.filter(|connection| !connection.state().is_usable());
         failing
             .map(|connection| connection.address().to_owned())
             .collect()
@@ -373,7 +392,7 @@ impl Participants {
 
     /// Marks an address as failing, because its process could not serve a call. If the participant has
     /// another address that is not failing, the returned error [lets the caller retry
-    /// there](failing_address::can_fail_over). A participant's only address is not marked, but gets a new
+    /// there](failover::can_fail_over). A participant's only address is not marked, but gets a new
     /// connection if another service has answered.
     fn fail_over(
         &self,
@@ -394,24 +413,23 @@ impl Participants {
         let known = connections.entry(participant.clone()).or_default();
         // Another failed call may have replaced the connection.
         let current = known.iter_mut().find(|known| Arc::ptr_eq(known, connection));
-        if let Some(current) = current.filter(|current| current.is_dead() || !current.is_failing()) {
+        if let Some(current) = current.filter(|current| current.state().usability() != Usability::Failing) {
             let address = connection.address();
-            if !current.is_on_probation() {
-                failing_address::log_failure(participant, address, &error);
+            if !current.state().is_on_probation() {
+                failover::log_failure(participant, address, &error);
             }
-            let failing = FailingAddress::new(participant.clone());
-            match self.connect(participant, address, Some(failing)) {
+            match self.open(participant, address, true) {
                 Ok(probed) => *current = probed,
                 Err(error) => return error,
             }
         }
         let fails = |address: &String| {
             let mut known = known.iter();
-            known.any(|connection| connection.address() == address && connection.is_failing())
+            known.any(|connection| connection.address() == address && !connection.state().is_usable())
         };
         match addresses.iter().all(fails) {
             true => error,
-            false => failing_address::mark_for_failover(error),
+            false => failover::mark_for_failover(error),
         }
     }
 

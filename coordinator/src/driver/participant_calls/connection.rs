@@ -1,7 +1,6 @@
 //! Connection to one participant: a multiplexed stream, and unary calls as fallback.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -10,19 +9,18 @@ use tonic::metadata::MetadataMap;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
+use unanimo_core::ParticipantId;
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::misdirection::ConnectionAge;
-use unanimo_proto::v1::{self, participant_client::ParticipantClient};
+use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
-    ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, settled_by_operator,
+    ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, settled_by_operator, v1,
 };
 use unanimo_transport::MAX_MESSAGE_BYTES;
 use unanimo_transport::exchange::{Listener, NoticeHandler, Participants, PendingCall, StreamClient};
 
-use super::failing_address::{FailingAddress, can_fail_over};
+use super::address_state::{AddressState, Usability, connection_is_dead};
 use super::health::ParticipantHealth;
-use super::liveness::{Liveness, OpenCall, connection_is_dead};
-use crate::metrics::Reply;
 
 /// Timeout of one call. It does not limit how long a resource manager may take to vote, because the retried
 /// call waits for the same vote.
@@ -33,8 +31,7 @@ pub(super) struct ParticipantConnection {
     client: ParticipantClient<InterceptedService<Channel, IdentityHeader>>,
     stream: StreamClient<Participants>,
     health: Arc<ParticipantHealth>,
-    liveness: Liveness,
-    is_on_probation: AtomicBool,
+    state: AddressState,
     /// The connector's [renewals](unanimo_transport::Connector::renewals) when this connection was made.
     renewals: u64,
     age: ConnectionAge,
@@ -42,18 +39,18 @@ pub(super) struct ParticipantConnection {
 
 impl ParticipantConnection {
     pub(super) fn new(
+        participant: &ParticipantId,
         address: String,
         (channel, renewals): (Channel, u64),
         identity: IdentityHeader,
         health: Arc<ParticipantHealth>,
-        failing: Option<FailingAddress>,
+        has_failed: bool,
     ) -> Self {
-        let is_on_probation = AtomicBool::new(failing.is_some());
-        let liveness = Liveness::watch(channel.clone(), failing);
+        let state = AddressState::watch(channel.clone(), participant, has_failed);
         let client = ParticipantClient::with_interceptor(channel, identity)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let (streaming, dead) = (client.clone(), liveness.dead().clone());
+        let (streaming, dead) = (client.clone(), state.dead().clone());
         let stream = StreamClient::new(move |calls| {
             let (mut client, dead) = (streaming.clone(), dead.clone());
             async move {
@@ -74,8 +71,7 @@ impl ParticipantConnection {
             client,
             stream,
             health,
-            liveness,
-            is_on_probation,
+            state,
             renewals,
             age: ConnectionAge::start(),
         }
@@ -93,53 +89,17 @@ impl ParticipantConnection {
         &self.age
     }
 
-    /// Whether the connection has to be replaced.
-    pub(super) fn is_dead(&self) -> bool {
-        self.liveness.dead().is_cancelled()
-    }
-
-    /// Makes all calls fail, as if the connection were dead.
-    pub(super) fn fail_calls(&self) {
-        self.liveness.dead().cancel();
+    pub(super) fn state(&self) -> &AddressState {
+        &self.state
     }
 
     /// Whether further calls need a new connection. Calls in flight finish on the old connection.
     pub(super) fn is_outdated(&self, renewals: u64) -> bool {
-        // The connection to a failing address is kept, because it records the failure.
-        self.is_dead() || (self.renewals != renewals && !self.is_failing())
-    }
-
-    /// Whether calls should avoid this address while another one answers.
-    pub(super) fn is_failing(&self) -> bool {
-        self.liveness.is_failing()
-    }
-
-    /// Whether no call has succeeded since the address failed. A probe does not count, because any gRPC
-    /// server answers it.
-    pub(super) fn is_on_probation(&self) -> bool {
-        self.is_on_probation.load(Ordering::Relaxed)
-    }
-
-    /// Records a successful call. True if it is the first since the address failed.
-    pub(super) fn end_probation(&self) -> bool {
-        self.is_on_probation() && self.is_on_probation.swap(false, Ordering::Relaxed)
-    }
-
-    /// Returns a guard that the caller holds until a call that was [sent](Self::send) has its reply.
-    pub(super) fn begin_call(&self) -> OpenCall {
-        self.liveness.begin_call()
-    }
-
-    /// Records the result of a call.
-    pub(super) fn note_health<T>(&self, call: Reply, result: &Result<T, Status>) {
-        match result {
-            Ok(_) => {
-                self.liveness.note_reply();
-                self.health.note_success(call);
-            }
-            // The participant does not count as failing, because it answers at another address.
-            Err(error) if can_fail_over(error) => {}
-            Err(error) => self.health.note_failure(call, &self.address, error),
+        match self.state.usability() {
+            Usability::Usable => self.renewals != renewals,
+            // Kept even after the renewal of a certificate, because its state records the failure.
+            Usability::Failing => false,
+            Usability::Dead => true,
         }
     }
 
@@ -150,10 +110,10 @@ impl ParticipantConnection {
         request: impl Fn() -> ParticipantCall,
         on_notice: Option<NoticeHandler<ParticipantAnswer>>,
     ) -> Result<ParticipantAnswer, Status> {
-        let _open = self.begin_call();
+        let _open = self.state.begin_call();
         let unary = |call| async move {
             let called = self
-                .liveness
+                .state
                 .dead()
                 .run_until_cancelled(self.call_unary(call, MetadataMap::new()));
             called.await.unwrap_or_else(|| Err(connection_is_dead()))
@@ -163,9 +123,9 @@ impl ParticipantConnection {
 
     /// Delivers a decision that an operator has applied.
     pub(super) async fn settle(&self, call: ParticipantCall) -> Result<ParticipantAnswer, Status> {
-        let _open = self.begin_call();
+        let _open = self.state.begin_call();
         let called = self.call_unary(call, settled_by_operator());
-        let called = self.liveness.dead().run_until_cancelled(called);
+        let called = self.state.dead().run_until_cancelled(called);
         called.await.unwrap_or_else(|| Err(connection_is_dead()))
     }
 

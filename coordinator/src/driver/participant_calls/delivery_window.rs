@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use unanimo_core::participant::Backoff;
 use unanimo_core::{Members, ParticipantId};
 
-use super::backoff::call_backoff;
+use super::call_backoff;
 use crate::metrics::{WaitingDecisions, waiting_decisions};
 
 /// Maximum number of concurrent deliveries to one participant. Large, because concurrent deliveries share the

@@ -1,19 +1,25 @@
-//! Calls to a participant whose journal is shared by several processes, each at its own address.
+//! Chooses the address for a call, when several processes share a participant's journal.
 //!
 //! All calls of a transaction go to the same process, so that a retry reaches the process that works on the
-//! transaction. If that process is out of service, its calls go to the next address without a backoff. The
-//! failing address is probed; until it answers, it gets calls only if all addresses are failing. A relayed
-//! vote moves the transaction to [its holder](super::affinity).
+//! transaction. If that process is [out of service](is_out_of_service), its address [becomes
+//! failing](super::address_state), and its calls go to the next address without a backoff.
+//!
+//! A transaction may have to move for another reason. An application joins at any process of a participant,
+//! and the process that gets the Prepare then relays the vote of the one that holds the promise. If the
+//! relaying process got the decision, the holder would stay in doubt, inquire, and apply it again. So
+//! [`Affinities`] remembers the holder, and the decision goes there. That is only a hint: every process can
+//! apply the decision.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use thiserror::Error;
 use tonic::{Code, Status, TimeoutExpired};
 use unanimo_core::table::Addresses;
-use unanimo_core::{TransactionId, causes};
+use unanimo_core::{ParticipantId, TransactionId, causes};
 use unanimo_proto::misdirection::is_misdirected;
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_proto::{ErrorReason, describe, reason_of};
 
 use super::connection::ParticipantConnection;
 use super::health::Failure;
@@ -29,7 +35,9 @@ pub(super) fn choose<'a>(
         Addresses::None => None,
         Addresses::One(address) => Some(address),
         Addresses::Shared(addresses) => {
-            let failing = connections.iter().filter(|connection| connection.is_failing());
+            let failing = connections
+                .iter()
+                .filter(|connection| !connection.state().is_usable());
             let failing: Vec<&str> = failing.map(|connection| connection.address()).collect();
             preferred_address(addresses, transaction, holder().as_deref(), &failing)
         }
@@ -77,9 +85,67 @@ fn is_timeout(error: &Status) -> bool {
     error.code() == Code::DeadlineExceeded || causes(error).any(|cause| cause.is::<TimeoutExpired>())
 }
 
+pub(super) fn log_failure(participant: &ParticipantId, address: &str, error: &Status) {
+    if reason_of(error) == Some(ErrorReason::ShuttingDown) {
+        tracing::info!(%participant, address, "participant process stopping; using its other addresses, if any");
+    } else {
+        tracing::warn!(%participant, address, error = describe(error), "participant address failing; using its other addresses, if any");
+    }
+}
+
+/// Marks the error of a call that can be retried at another address.
+#[derive(Clone, Copy, Debug, Error)]
+#[error("other processes of the participant are reachable")]
+struct FailoverPossible;
+
+pub(super) fn mark_for_failover(mut error: Status) -> Status {
+    error.set_source(Arc::new(FailoverPossible));
+    error
+}
+
+/// Whether the call can be retried at another address, without a backoff.
+pub(super) fn can_fail_over(error: &Status) -> bool {
+    let source = std::error::Error::source(error);
+    source.is_some_and(|source| source.is::<FailoverPossible>())
+}
+
+/// Beyond this number of branches, those of the oldest transactions lose their affinity.
+const MAX_BRANCHES: usize = 16_384;
+
+type Holders = BTreeMap<(TransactionId, ParticipantId), String>;
+
+/// For each branch with a relayed vote and without an acknowledgement, the address of the process that holds
+/// its promise.
+#[derive(Default)]
+pub(super) struct Affinities(Mutex<Holders>);
+
+impl Affinities {
+    pub(super) fn insert(&self, transaction: TransactionId, participant: &ParticipantId, holder: String) {
+        if holder.len() > Addresses::MAX_BYTES {
+            return;
+        }
+        let mut holders = self.lock();
+        holders.insert((transaction, participant.clone()), holder);
+        if holders.len() > MAX_BRANCHES {
+            holders.pop_first();
+        }
+    }
+
+    pub(super) fn get(&self, transaction: TransactionId, participant: &ParticipantId) -> Option<String> {
+        self.lock().get(&(transaction, participant.clone())).cloned()
+    }
+
+    pub(super) fn remove(&self, transaction: TransactionId, participant: &ParticipantId) {
+        self.lock().remove(&(transaction, participant.clone()));
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Holders> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
 
     use unanimo_core::Timestamp;
 
@@ -145,5 +211,24 @@ mod tests {
         ] {
             assert!(!is_out_of_service(&error), "{error}");
         }
+    }
+
+    #[test]
+    fn only_a_marked_error_allows_failover() {
+        let error = Status::unavailable("x");
+        assert!(!can_fail_over(&error));
+        assert!(can_fail_over(&mark_for_failover(error)));
+    }
+
+    #[test]
+    fn affinities_are_bounded_in_number_and_length() {
+        let (affinities, participant) = (Affinities::default(), "stock".parse().unwrap());
+        let transaction = |ms: usize| TransactionId::new(Timestamp::from_unix_ms(ms as u64), 0);
+        for ms in 0..=MAX_BRANCHES {
+            affinities.insert(transaction(ms), &participant, "a:1".to_owned());
+        }
+        affinities.insert(transaction(1), &participant, "a".repeat(1000));
+        assert_eq!(affinities.get(transaction(0), &participant), None);
+        assert_eq!(affinities.get(transaction(1), &participant).unwrap(), "a:1");
     }
 }

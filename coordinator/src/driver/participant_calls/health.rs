@@ -235,12 +235,12 @@ impl ParticipantHealth {
         }
     }
 
-    pub(super) fn add_overdue_vote(&self) {
+    fn add_overdue_vote(&self) {
         self.overdue_votes.fetch_add(1, Ordering::Relaxed);
         self.gauges.adjust_overdue_votes(true);
     }
 
-    pub(super) fn remove_overdue_vote(&self) {
+    fn remove_overdue_vote(&self) {
         self.overdue_votes.fetch_sub(1, Ordering::Relaxed);
         self.gauges.adjust_overdue_votes(false);
     }
@@ -395,6 +395,29 @@ pub(crate) fn one_line(error: &Status) -> String {
 /// A participant's text in one line of bounded length, for a terminal.
 pub(super) fn sanitize(text: &str) -> String {
     unanimo_core::abbreviate(&unanimo_core::in_one_line(text), ERROR_CHARACTERS)
+}
+
+/// Members whose votes are overdue, or to which calls fail. Their health records count the transaction until
+/// this guard is dropped.
+#[derive(Default)]
+pub(crate) struct OverdueVotes(Vec<Arc<ParticipantHealth>>);
+
+impl OverdueVotes {
+    pub(crate) fn add(&mut self, member: Arc<ParticipantHealth>) {
+        if self.0.iter().any(|known| Arc::ptr_eq(known, &member)) {
+            return;
+        }
+        member.add_overdue_vote();
+        self.0.push(member);
+    }
+}
+
+impl Drop for OverdueVotes {
+    fn drop(&mut self) {
+        for member in &self.0 {
+            member.remove_overdue_vote();
+        }
+    }
 }
 
 #[cfg(test)]

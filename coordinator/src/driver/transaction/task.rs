@@ -291,7 +291,8 @@ impl TransactionTask {
     fn mark_overdue(&mut self, member: &ParticipantId) {
         if let Some(slot) = &mut self.slot {
             slot.mark_stalled();
-            self.overdue_votes.add(&self.shared.participants, member);
+            self.overdue_votes
+                .add(self.shared.participants.health_record(member));
         }
     }
 

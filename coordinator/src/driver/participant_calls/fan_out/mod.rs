@@ -4,7 +4,6 @@
 //! transactions. A failed call is retried individually, and the retry may be a unary call.
 
 mod attempt;
-mod failed_calls;
 mod reply_set;
 mod retry;
 
@@ -19,12 +18,11 @@ use unanimo_trace::Span;
 use unanimo_transport::exchange::{self, PendingCall};
 
 use self::attempt::{AddressedCall, Attempt, FailedAttempt};
-pub(crate) use self::failed_calls::FailedCalls;
-use self::failed_calls::TransactionFailures;
 use self::reply_set::{FailedCall, ReplySet, SentCall};
-use self::retry::Retry;
+pub(crate) use self::retry::FailedCalls;
+use self::retry::{Retry, TransactionFailures};
 use crate::driver::participant_calls::client::Participants;
-use crate::driver::participant_calls::failing_address::can_fail_over;
+use crate::driver::participant_calls::failover::can_fail_over;
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
 
 /// The calls of one transaction. Dropping this cancels them: unsent calls are never sent, and replies are

@@ -12,8 +12,8 @@ use unanimo_proto::ParticipantAnswer;
 use unanimo_transport::exchange::{self, Listener, NoticeHandler, PendingCall};
 
 use super::attempt::{AddressedCall, Attempt, FailedAttempt};
+use crate::driver::participant_calls::address_state::OpenCall;
 use crate::driver::participant_calls::client::Participants;
-use crate::driver::participant_calls::liveness::OpenCall;
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
 
 /// A sent call that awaits its reply.
@@ -36,7 +36,7 @@ type CallResult = Result<TransactionInput, FailedCall>;
 impl SentCall {
     pub(super) fn new(to: AddressedCall, attempt: Attempt) -> Self {
         Self {
-            _open: attempt.connection().begin_call(),
+            _open: attempt.connection().state().begin_call(),
             sent: Instant::now(),
             to,
             attempt,

@@ -1,20 +1,22 @@
 //! Retries with backoff: a vote is requested until the voting deadline, a decision is delivered until it is
-//! acknowledged or left to the sweep.
+//! acknowledged or left to the sweep. The failures are recorded, so that operators see what a transaction
+//! waits for.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::sleep;
 use tonic::Status;
-use unanimo_core::TransactionInput;
+use unanimo_core::{ParticipantId, TransactionInput};
 use unanimo_proto::{ErrorReason, describe, reason_of, retry_after};
 
 use super::attempt::{AddressedCall, Attempt, FailedAttempt};
-use super::failed_calls::TransactionFailures;
 use super::reply_set::ReplySet;
-use crate::driver::participant_calls::backoff::call_backoff;
+use crate::driver::participant_calls::call_backoff;
 use crate::driver::participant_calls::client::Participants;
 use crate::driver::participant_calls::delivery_window::Permit;
-use crate::driver::participant_calls::failing_address::can_fail_over;
+use crate::driver::participant_calls::failover::can_fail_over;
+use crate::driver::participant_calls::health::{Failure, one_line};
 use crate::driver::participant_calls::messages::{MemberCall, Messages};
 use crate::metrics::{self, Alarm};
 
@@ -154,4 +156,45 @@ fn rejects_only_this_call(error: &Status) -> bool {
                 | ErrorReason::BadState
         )
     )
+}
+
+/// Failed calls to one member of a transaction.
+#[derive(Clone, Debug)]
+pub(crate) struct FailedCalls {
+    pub(crate) count: u32,
+    /// The kind of the last failure.
+    pub(crate) failure: Failure,
+    pub(crate) last_error: String,
+    /// The reason of the last refusal, or the status code of another error.
+    pub(crate) reason: String,
+}
+
+/// The failed calls of one transaction, by member. Shared by its retries.
+#[derive(Clone, Default)]
+pub(super) struct TransactionFailures(Arc<Mutex<BTreeMap<ParticipantId, FailedCalls>>>);
+
+impl TransactionFailures {
+    pub(super) fn add(&self, participant: &ParticipantId, error: &Status) {
+        let reason = match reason_of(error) {
+            Some(reason) => reason.as_str().to_owned(),
+            None => format!("{:?}", error.code()),
+        };
+        let mut known = self.lock();
+        let count = known.get(participant).map_or(0, |failed| failed.count);
+        let failed = FailedCalls {
+            count: count.saturating_add(1),
+            failure: Failure::of(error),
+            last_error: one_line(error),
+            reason,
+        };
+        known.insert(participant.clone(), failed);
+    }
+
+    pub(super) fn list(&self) -> BTreeMap<ParticipantId, FailedCalls> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ParticipantId, FailedCalls>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }

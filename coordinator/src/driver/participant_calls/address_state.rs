@@ -1,13 +1,31 @@
-//! Detects dead connections to participants within two seconds.
+//! Whether an address of a participant is usable. [`AddressState`] has the whole answer.
 //!
-//! HTTP/2 pings are not an option: any gRPC server may be a participant, and some close a connection that
-//! pings them more than a few times while they have nothing to send (`too_many_pings`). Instead, a silent
-//! participant with calls in flight is probed with a call to a nonexistent method. Every gRPC server rejects
-//! that immediately, however busy its handlers are.
+//! The leader keeps one connection to each address that it calls, and each connection has a state:
+//!
+//! ```text
+//!                  no reply for two seconds, or the address is deregistered
+//!    ──> Usable ────────────────────────────────────────────────────────────> Dead
+//!          ^  │ a call finds the process out of service
+//!          │  v
+//!         Failing       probed twice a second; any reply makes it usable
+//! ```
+//!
+//! A dead connection is never used again: its calls fail, and the next call connects anew. A failing address
+//! gets calls only while all other addresses of the participant fail, too. So only a participant with several
+//! addresses has failing ones. The step to `Failing` also replaces the connection, because the old one may
+//! lead to a process that has gone.
+//!
+//! A connection can die without an error, for example when a firewall drops it. HTTP/2 pings cannot detect
+//! that here: any gRPC server may be a participant, and some close a connection that pings them more than a
+//! few times while they have nothing to send (`too_many_pings`). Instead, a silent participant with calls in
+//! flight is probed with a call to a nonexistent method. Every gRPC server rejects that immediately, however
+//! busy its handlers are.
+//!
+//! Left out: what operators see of a participant as a whole is its [`health`](super::health).
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -18,9 +36,10 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Service as _, http};
 use tonic::transport::Channel;
+use unanimo_core::ParticipantId;
 use unanimo_core::mutants::{self, Mutant};
 
-use super::failing_address::FailingAddress;
+use crate::metrics;
 
 /// Interval of the checks for replies, while calls are in flight.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,14 +53,27 @@ const PROBE: &str = "/unanimo.v1.Participant/Probe";
 /// Interval of the probes of an address whose process does not answer.
 const FAILING_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Watches one connection.
-pub(super) struct Liveness {
+/// Whether calls may go to an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Usability {
+    Usable,
+    /// The process at the address was out of service, and nothing has replied there since.
+    Failing,
+    /// The connection has to be replaced.
+    Dead,
+}
+
+/// What the leader knows about one address of a participant, from the calls and probes over one connection.
+pub(super) struct AddressState {
     calls: Arc<Calls>,
-    /// Whether the address was failing when the connection was created.
-    was_failing: bool,
+    /// Whether the address had failed when the connection was made.
+    began_failing: bool,
+    is_on_probation: AtomicBool,
     _watcher: AbortOnDropHandle<()>,
 }
 
+/// The part of the state that the watcher task and the open calls share.
+#[derive(Default)]
 struct Calls {
     /// Number of calls in flight.
     open: AtomicUsize,
@@ -59,32 +91,66 @@ impl Drop for OpenCall {
     }
 }
 
-impl Liveness {
-    /// Starts watching the connection. If its address is `failing`, first probes the address until a reply
-    /// arrives.
-    pub(super) fn watch(channel: Channel, failing: Option<FailingAddress>) -> Self {
-        let calls = Arc::new(Calls {
-            open: AtomicUsize::new(0),
-            replies: AtomicU64::new(0),
-            some_open: Notify::new(),
-            dead: CancellationToken::new(),
-        });
-        let (watched, was_failing) = (Arc::clone(&calls), failing.is_some());
+/// Drop guard: counts an address in the gauge of its participant's failing addresses.
+struct CountedAsFailing(ParticipantId);
+
+impl CountedAsFailing {
+    fn new(participant: &ParticipantId) -> Self {
+        metrics::set_address_failing(participant, true);
+        Self(participant.clone())
+    }
+}
+
+impl Drop for CountedAsFailing {
+    fn drop(&mut self) {
+        metrics::set_address_failing(&self.0, false);
+    }
+}
+
+impl AddressState {
+    /// Starts watching a new connection. If its address `has_failed`, the state begins as failing, and the
+    /// address is probed until a reply arrives.
+    pub(super) fn watch(channel: Channel, participant: &ParticipantId, has_failed: bool) -> Self {
+        let calls = Arc::new(Calls::default());
+        let watched = Arc::clone(&calls);
+        let counted = has_failed.then(|| CountedAsFailing::new(participant));
         let watcher = tokio::spawn(async move {
-            if let Some(failing) = failing {
+            if let Some(counted) = counted {
                 let channel = channel.clone();
                 watched.until_replies(move || probe(channel.clone())).await;
-                drop(failing);
+                drop(counted);
             }
             watched.until_dead(move || probe(channel.clone())).await;
         });
         Self {
             calls,
-            was_failing,
+            began_failing: has_failed,
+            is_on_probation: AtomicBool::new(has_failed),
             _watcher: AbortOnDropHandle::new(watcher),
         }
     }
 
+    pub(super) fn usability(&self) -> Usability {
+        if self.calls.dead.is_cancelled() {
+            Usability::Dead
+        } else if self.began_failing && self.calls.replies.load(Ordering::Relaxed) == 0 {
+            Usability::Failing
+        } else {
+            Usability::Usable
+        }
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        self.usability() == Usability::Usable
+    }
+
+    /// Whether no call has succeeded since the address failed. The log reports an address only when its
+    /// probation begins and ends. A probe does not end it, because any gRPC server answers a probe.
+    pub(super) fn is_on_probation(&self) -> bool {
+        self.is_on_probation.load(Ordering::Relaxed)
+    }
+
+    /// Returns a guard that the caller holds until its call has a reply.
     pub(super) fn begin_call(&self) -> OpenCall {
         if self.calls.open.fetch_add(1, Ordering::Relaxed) == 0 {
             self.calls.some_open.notify_one();
@@ -92,14 +158,15 @@ impl Liveness {
         OpenCall(Arc::clone(&self.calls))
     }
 
-    pub(super) fn note_reply(&self) {
+    /// Records a successful call. Returns true if that ends the probation.
+    pub(super) fn note_success(&self) -> bool {
         self.calls.replies.fetch_add(1, Ordering::Relaxed);
+        self.is_on_probation() && self.is_on_probation.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether the connection is dead, or its address was failing and has not replied since.
-    pub(super) fn is_failing(&self) -> bool {
-        let awaits_reply = self.was_failing && self.calls.replies.load(Ordering::Relaxed) == 0;
-        awaits_reply || self.dead().is_cancelled()
+    /// Declares the connection dead, which fails its calls.
+    pub(super) fn mark_dead(&self) {
+        self.calls.dead.cancel();
     }
 
     /// Cancelled when the connection is dead.
@@ -172,15 +239,6 @@ mod tests {
 
     use super::*;
 
-    fn calls() -> Arc<Calls> {
-        Arc::new(Calls {
-            open: AtomicUsize::new(0),
-            replies: AtomicU64::new(0),
-            some_open: Notify::new(),
-            dead: CancellationToken::new(),
-        })
-    }
-
     fn begin_call(calls: &Arc<Calls>) -> OpenCall {
         calls.open.fetch_add(1, Ordering::Relaxed);
         calls.some_open.notify_one();
@@ -189,7 +247,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_dead_two_seconds_after_an_unanswered_call() {
-        let calls = calls();
+        let calls = Arc::new(Calls::default());
         let watched = Arc::clone(&calls);
         let _watcher = AbortOnDropHandle::new(tokio::spawn(async move { watched.until_dead(pending).await }));
         // Idle: no call is in flight.
@@ -208,7 +266,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_is_alive_while_calls_or_probes_are_answered() {
-        let (calls, probes) = (calls(), Arc::new(AtomicUsize::new(0)));
+        let (calls, probes) = (Arc::new(Calls::default()), Arc::new(AtomicUsize::new(0)));
         let (watched, probed) = (Arc::clone(&calls), Arc::clone(&probes));
         let probe = move || {
             probed.fetch_add(1, Ordering::Relaxed);

@@ -1,18 +1,24 @@
-//! Queries to participants: the state of a branch, and whether a participant runs at all.
+//! Calls to a participant that belong to no transaction's task, and so are neither batched nor retried with
+//! backoff.
+//!
+//! They serve `unanimo why`, which asks for the state of a branch, and `unanimo settle`. They also find out
+//! whether a participant runs at all, before it is removed as lost or replaced by a new generation.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use unanimo_core::succession::ProbeResult;
 use unanimo_core::table::Addresses;
-use unanimo_core::{Generation, ParticipantId, TransactionId};
-use unanimo_proto::v1::{self, lock_holder::Holder};
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_core::{Generation, ParticipantId, TransactionId, TransactionInput};
+use unanimo_proto::v1::lock_holder::Holder;
+use unanimo_proto::{ErrorReason, reason_of, v1};
 
 use super::client::Participants;
-use super::health::sanitize;
-use super::settle::is_without_reply;
+use super::failover::can_fail_over;
+use super::health::{Failure, sanitize};
+use super::messages::{MemberCall, Messages};
 use crate::raft::is_connection_refused;
 
 /// Timeout of a branch query. Short, because an operator waits for the answer. A participant spends at most
@@ -29,7 +35,7 @@ const MAX_HOLDERS: usize = 16;
 
 impl Participants {
     /// Asks a participant to describe its branch, for operators. None if the participant does not answer, or
-    /// its version lacks this call.
+    /// does not implement this call.
     pub(crate) async fn describe_branch(
         &self,
         participant: &ParticipantId,
@@ -54,8 +60,8 @@ impl Participants {
     }
 
     /// Whether a process at one of these addresses answers as the participant. Errors count as answers,
-    /// because earlier versions lack this call. The exception is `WrongTarget`: another participant uses the
-    /// address.
+    /// because a participant need not implement this call. The exception is `WrongTarget`: another
+    /// participant uses the address.
     pub(crate) async fn answers_at(
         &self,
         addresses: &Addresses,
@@ -65,7 +71,7 @@ impl Participants {
         let probes = addresses.iter().map(|address| async move {
             let probing = async {
                 loop {
-                    let Ok(connection) = self.connect(participant, address, None) else {
+                    let Ok(connection) = self.connect(participant, address) else {
                         return false;
                     };
                     let request = self.branch_request(participant, transaction);
@@ -85,7 +91,7 @@ impl Participants {
     /// Probes each address, on a new connection: an old one may lead to a process that has died.
     pub(crate) async fn probe(&self, participant: &ParticipantId, addresses: &Addresses) -> Vec<ProbeResult> {
         let probes = addresses.iter().map(|address| async move {
-            let Ok(connection) = self.connect(participant, address, None) else {
+            let Ok(connection) = self.connect(participant, address) else {
                 return ProbeResult::Unfit;
             };
             let request = v1::ProbeRequest {
@@ -115,6 +121,24 @@ impl Participants {
             participant: participant.to_string(),
         }
     }
+
+    /// Delivers a decision that an operator has already applied to the participant's data by hand.
+    pub(crate) async fn settle(
+        &self,
+        participant: &ParticipantId,
+        call: &MemberCall,
+        messages: &Messages,
+    ) -> Result<TransactionInput, Status> {
+        loop {
+            let connection = self.connection(participant, messages.transaction)?;
+            let message = self.wrap_message(messages.build(participant, call), &messages.span);
+            let answer = connection.settle(message).await;
+            match self.read_reply(participant, messages.transaction, &connection, call, answer) {
+                Err(error) if can_fail_over(&error) => {}
+                settled => return settled,
+            }
+        }
+    }
 }
 
 /// Drops invalid ids, because a participant may send any text, and operators copy ids into commands.
@@ -124,4 +148,9 @@ fn check_holder(holder: v1::LockHolder) -> Option<v1::LockHolder> {
         Holder::Other(text) => Holder::Other(sanitize(&text)),
     };
     Some(v1::LockHolder { holder: Some(holder) })
+}
+
+/// Whether the call ended without a reply: the participant is down or unreachable, or the call has timed out.
+pub(crate) fn is_without_reply(error: &Status) -> bool {
+    reason_of(error).is_none() && Failure::of(error) == Failure::Unavailable
 }
