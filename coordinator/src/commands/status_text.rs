@@ -229,13 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_the_node_does_not_report_is_left_out() {
-        for (retention_window_ms, is_shown) in [(0, false), (60_000, true)] {
-            let text = describe(&v1::GetStatusReply {
-                retention_window_ms,
-                ..Default::default()
-            });
-            assert_eq!(text.contains("remembers"), is_shown, "{text}");
-        }
+    fn the_retention_window_is_shown() {
+        let text = describe(&v1::GetStatusReply {
+            retention_window_ms: 60_000,
+            ..Default::default()
+        });
+        assert!(text.contains("remembers    60 s"), "{text}");
     }
 }

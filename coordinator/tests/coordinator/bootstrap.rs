@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
-use unanimo_coordinator::{ClusterOperator, Config, Operator, OperatorError, TransactionQuery};
+use unanimo_coordinator::{ClusterOperator, Config, OperatorError, TransactionQuery};
 use unanimo_proto::v1::admin_server::{Admin, AdminServer};
 use unanimo_proto::v1::{self, admin_client::AdminClient};
 
@@ -51,15 +51,6 @@ impl Admin for CountingProxy {
         self.polls.send_modify(|polls| *polls += 1);
         Ok(reply)
     }
-
-    async fn remove_participant(
-        &self,
-        _: Request<v1::RemoveParticipantRequest>,
-    ) -> Result<Response<v1::RemoveParticipantReply>, Status> {
-        // Replies like a node of an earlier version, which ignores the request's statement that the
-        // participant's data is lost.
-        Ok(Response::new(v1::RemoveParticipantReply::default()))
-    }
 }
 
 async fn add(cluster: &TestCluster, node: u64, address: &str) {
@@ -91,7 +82,7 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     let data = TempDir::new().unwrap();
     let mut config = joining(&cluster, 4, data.path());
     let proxy = CountingProxy::start(&cluster.address(left)).await;
-    // The proxy implements few calls, so it also serves as a node of an earlier version.
+    // The proxy implements few calls, so it also serves as a node that lacks a command.
     let operator = ClusterOperator::of(vec![proxy.address.clone()]);
     let all = TransactionQuery {
         participant: None,
@@ -101,12 +92,6 @@ async fn a_node_joins_only_if_the_leader_confirms_it() {
     eventually("a list that is refused", async || {
         let refused = operator.transactions(&all).await.map(drop).unwrap_err();
         matches!(refused, OperatorError::Unsupported { address } if address == proxy.address).then_some(())
-    })
-    .await;
-    let node = Operator::of(&proxy.address).unwrap();
-    eventually("a removal that is refused", async || {
-        let removed = node.remove_lost_participant("bank".to_owned(), "its disk burnt".to_owned());
-        matches!(removed.await.unwrap_err(), OperatorError::Unsupported { .. }).then_some(())
     })
     .await;
     let member = unanimo_coordinator::NodeId(left as u64 + 1);

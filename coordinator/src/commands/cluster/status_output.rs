@@ -229,18 +229,16 @@ mod tests {
     #[test]
     fn a_certificate_is_a_problem_once_its_renewal_is_due() {
         const DAY_MS: u64 = 24 * 3600 * 1000;
-        // The clocks show day 100. Node 3 runs an earlier version, which does not report when the renewal is
-        // due.
-        for (expires, due, of_earlier, problems) in
-            [(102, 101, 131, 0), (102, 100, 131, 2), (102, 101, 129, 1)]
+        // The clocks show day 100. Node 3 has another certificate, which is due 30 days before it expires.
+        for (expires, due, of_third, problems) in [(102, 101, 131, 0), (102, 100, 131, 2), (102, 101, 129, 1)]
         {
             let node = |node| v1::GetStatusReply {
                 node,
                 leader: 1,
                 ready: node == 1,
                 wall_clock_unix_ms: 100 * DAY_MS,
-                certificate_expires_unix_ms: DAY_MS * if node == 3 { of_earlier } else { expires },
-                certificate_renewal_due_unix_ms: DAY_MS * if node == 3 { 0 } else { due },
+                certificate_expires_unix_ms: DAY_MS * if node == 3 { of_third } else { expires },
+                certificate_renewal_due_unix_ms: DAY_MS * if node == 3 { of_third - 30 } else { due },
                 ..Default::default()
             };
             let text = cluster([1, 2, 3].map(node)).text();

@@ -11,9 +11,10 @@
 //! ```
 //!
 //! A dead connection is never used again: its calls fail, and the next call connects anew. A failing address
-//! gets calls only while all other addresses of the participant fail, too. So only a participant with several
-//! addresses has failing ones. The step to `Failing` also replaces the connection, because the old one may
-//! lead to a process that has gone.
+//! gets calls only while all other addresses of the participant fail, too. Only a participant with a shared
+//! journal has failing addresses; there a call that finds its connection dead also makes the address failing.
+//! The step to `Failing` also replaces the connection, because the old one may lead to a process that has
+//! gone.
 //!
 //! A connection can die without an error, for example when a firewall drops it. HTTP/2 pings cannot detect
 //! that here: any gRPC server may be a participant, and some close a connection that pings them more than a
