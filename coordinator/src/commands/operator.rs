@@ -142,7 +142,10 @@ impl Operator {
     {
         let message = match tokio::time::timeout(timeout, call(self.client.clone())).await {
             Ok(Ok(reply)) => return Ok(reply.into_inner()),
-            Ok(Err(error)) if error.code() == Code::Unimplemented => return Err(self.unsupported()),
+            Ok(Err(error)) if error.code() == Code::Unimplemented => {
+                let address = self.address.clone();
+                return Err(OperatorError::Unsupported { address });
+            }
             Ok(Err(error)) if kind == CallKind::Change && is_reply_lost(&error) => {
                 with_causes(error.message().to_owned(), &error) + "; the outcome is unknown"
             }
@@ -154,12 +157,6 @@ impl Operator {
             address: self.address.clone(),
             message,
         })
-    }
-
-    /// The error for a node that does not support a call, or one of its fields.
-    pub(super) fn unsupported(&self) -> OperatorError {
-        let address = self.address.clone();
-        OperatorError::Unsupported { address }
     }
 
     async fn with_query_timeout<A>(
@@ -365,10 +362,7 @@ impl Operator {
             reason,
         };
         let removal = self.change(async |mut node| node.remove_participant(request).await);
-        match removal.await?.settled {
-            true => Ok(()),
-            false => Err(self.unsupported()),
-        }
+        removal.await.map(drop)
     }
 
     /// Revokes a certificate on all nodes, or accepts it again.

@@ -194,10 +194,6 @@ pub(super) fn describe_settings(text: &mut String, status: &v1::GetStatusReply) 
     };
     let _ = writeln!(text, "level        {level}{of}{identity}{off}");
     let (window, configured) = (status.retention_window_ms, status.configured_window_ms);
-    // Nodes of version 0.1.0 report no window.
-    if window == 0 {
-        return;
-    }
     let differs = match window == configured {
         true => String::new(),
         false => format!(

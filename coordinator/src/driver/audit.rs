@@ -100,8 +100,9 @@ impl Driver {
             Some(failure) => Some(auditor.admit(failure)?),
         };
         let entry = AuditEntry {
-            // Only leaders of earlier versions use this time; a leader of this version sets the timestamp
-            // itself. If the table cannot be read, the node is about to stop.
+            // This time identifies the entry among retries, and dates the log line of an entry that is not
+            // recorded. The leader sets the timestamp in the trail. If the table cannot be read, the node is
+            // about to stop.
             time: self
                 .id_clocks()
                 .map_or_else(|_| shared.time.wall_clock(), |clocks| clocks.timestamp()),

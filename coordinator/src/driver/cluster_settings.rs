@@ -187,9 +187,6 @@ impl DriverState {
         let raising = async move {
             let members = shared.ask_members().await?;
             let level = choose(&members)?;
-            if level < Level::SETTINGS {
-                return Ok(None);
-            }
             let command = Command::Configure(shared.first_settings(level, &members));
             let applied = shared.replica.propose_until_known(command).await;
             Ok(shared.apply_settings(applied.map_err(DriverError::from)?.pop()))

@@ -10,8 +10,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use unanimo_core::access::{Principal, Role};
 use unanimo_transport::certificate::{HolderNames, RoleTable};
 
-/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller. Nodes of earlier
-/// versions send neither.
+/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller. Nodes of the
+/// previous release send neither.
 const KEYS: [&str; 2] = ["unanimo-caller-subject-bin", "unanimo-caller-uri-bin"];
 
 pub(super) fn set_holder(metadata: &mut MetadataMap, holder: &HolderNames) {

@@ -22,9 +22,6 @@ const FAR_BEHIND: u64 = 10_000;
 /// Tolerated clock skew. Skew matters because transaction ids and log lines contain wall-clock times.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(1);
 const DAY_MS: u64 = 24 * 3600 * 1000;
-/// How many days before its expiry a certificate is due for renewal. Used for nodes of earlier versions,
-/// which report no due date.
-const RENEWAL_DAYS: u64 = 30;
 
 /// Whether a cluster needs an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +39,7 @@ pub enum ClusterCondition {
 pub struct ClusterStatus {
     pub(super) view: ClusterView,
     pub(super) participants: Vec<v1::ParticipantStatus>,
-    /// None without a leader, if the call failed, or if the leader's version does not list waiting
-    /// transactions.
+    /// None without a leader, or if the call failed.
     pub(super) waiting: Option<LongWaits>,
     /// Errors that leave this status incomplete.
     pub(super) gaps: Vec<String>,
@@ -93,7 +89,7 @@ impl ClusterOperator {
         participants: Result<Vec<v1::ParticipantStatus>, OperatorError>,
     ) -> ClusterStatus {
         let waiting = match view.leader() {
-            Some(leader) => Self::waiting(&view, leader).await,
+            Some(leader) => Self::waiting(&view, leader).await.map(Some),
             None => Ok(None),
         };
         // A node may fail between two calls, and operators still need the rest of the status.
@@ -126,28 +122,24 @@ impl ClusterOperator {
         }
     }
 
-    async fn waiting(view: &ClusterView, leader: &NodeView) -> Result<Option<LongWaits>, OperatorError> {
+    async fn waiting(view: &ClusterView, leader: &NodeView) -> Result<LongWaits, OperatorError> {
         let query = TransactionQuery {
             participant: None,
             older_than: LONG_WAIT,
             limit: MAX_WAITING,
         };
-        let list = match read(&view.operator(leader)?, &query).await {
-            Ok(list) => list,
-            Err(OperatorError::Unsupported { .. }) => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let list = read(&view.operator(leader)?, &query).await?;
         let mut by_participant = BTreeMap::new();
         for participant in list.transactions.iter().flat_map(awaited) {
             *by_participant.entry(participant.to_owned()).or_default() += 1;
         }
         let oldest = list.transactions.iter().map(|known| known.since_ms).max();
-        Ok(Some(LongWaits {
+        Ok(LongWaits {
             count: list.transactions.len(),
             is_complete: list.is_complete(),
             oldest: round_for_display(oldest.unwrap_or_default()),
             by_participant,
-        }))
+        })
     }
 }
 
@@ -263,11 +255,7 @@ impl ClusterStatus {
             ));
         }
         let (expires, now) = (status.certificate_expires_unix_ms, status.wall_clock_unix_ms);
-        let renewal_due = match status.certificate_renewal_due_unix_ms {
-            0 => expires.saturating_sub(RENEWAL_DAYS * DAY_MS),
-            due => due,
-        };
-        if expires > 0 && renewal_due <= now {
+        if expires > 0 && status.certificate_renewal_due_unix_ms <= now {
             let days = expires.saturating_sub(now) / DAY_MS;
             problems.push(format!(
                 "the certificate of node {id} expires in {}: renew it with `unanimo cert node {id} --replace`",

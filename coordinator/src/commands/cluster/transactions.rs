@@ -175,9 +175,6 @@ async fn read_pages(
             ..request.clone()
         };
         let page = node.transactions(next).await?;
-        if page.decided != request.decided {
-            return Err(node.unsupported());
-        }
         transactions.extend(page.transactions);
         // `next_after` is empty on the last page. The comparison also ends the loop if a faulty node repeats
         // a page.

@@ -74,7 +74,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
     text
 }
 
-/// A reported version as text. Nodes and participants of earlier versions report none.
+/// A reported version as text. A participant need not report one.
 pub(super) fn describe_version(version: &str) -> String {
     match version {
         "" => "an earlier version".to_owned(),

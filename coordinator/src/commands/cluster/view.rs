@@ -220,7 +220,7 @@ fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
         let is_lost = same
             .clone()
             .any(|other| other.node == status.leader && !other.ready);
-        // Ranks by `ready` first, because nodes of earlier versions do not report `hears_leader`.
+        // A ready leader is the best evidence of a live cluster, and a follower that hears one the next best.
         (
             !status.ready,
             is_lost || !status.hears_leader,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
-use tonic::Code;
 use unanimo_core::coordinator::WallClocks;
 use unanimo_core::table::AuditEntry;
 use unanimo_core::{ClusterId, Timestamp};
@@ -29,7 +28,7 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The result of an attempt to record a command in the audit trail.
 pub(in crate::driver) enum RecordOutcome {
     Done,
-    /// The cluster is at the level of an earlier version, or the leader refuses the entry.
+    /// The level of the cluster has no audit trail, or the leader refuses the entry.
     NoTrail,
     /// The entry may have been recorded. A retry is safe.
     Unknown,
@@ -72,7 +71,7 @@ impl PeerNodes {
         if status.node != voter.0 {
             return None;
         }
-        // A node whose version lacks this field appears to report the Unix epoch.
+        // The Unix epoch is what an unset field or clock reads as, and must not count towards a majority.
         let clock = Timestamp::from_unix_ms(status.wall_clock_unix_ms);
         (clock != Timestamp::default()).then_some(clock)
     }
@@ -102,13 +101,7 @@ impl PeerNodes {
         let mut leader = AdminClient::new(channel);
         match timeout(RECORD_TIMEOUT, leader.record_command(request)).await {
             Ok(Ok(_)) => RecordOutcome::Done,
-            // An earlier version does not have the call.
-            Ok(Err(refused))
-                if refused.code() == Code::Unimplemented
-                    || reason_of(&refused) == Some(ErrorReason::BadState) =>
-            {
-                RecordOutcome::NoTrail
-            }
+            Ok(Err(refused)) if reason_of(&refused) == Some(ErrorReason::BadState) => RecordOutcome::NoTrail,
             Ok(Err(_)) | Err(_) => RecordOutcome::Unknown,
         }
     }
