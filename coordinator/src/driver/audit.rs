@@ -13,7 +13,6 @@ use unanimo_core::Timestamp;
 use unanimo_core::coordinator::{AuditClock, FailureQuota};
 use unanimo_core::table::{AuditEntry, Command, CommandOutcome, Level};
 
-use super::state::DriverState;
 use super::state::peer_nodes::RecordOutcome;
 use super::{Driver, DriverError, SettingError};
 use crate::audit_log;
@@ -131,7 +130,7 @@ impl Driver {
     pub(crate) async fn record_command(&self, entry: AuditEntry) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
-        shared.check_audit_level()?;
+        shared.require_level(Level::AUDIT, "the audit trail")?;
         let time = self.assign_timestamp(&entry);
         let entry = AuditEntry { time, ..entry };
         shared.table.propose(Command::Audit(entry.bounded())).await?;
@@ -140,7 +139,7 @@ impl Driver {
 
     /// The audit trail as far as this node has applied it, the newest entry last.
     pub(crate) async fn audit_trail(&self) -> Result<Vec<AuditEntry>, SettingError> {
-        self.shared.check_audit_level()?;
+        self.shared.require_level(Level::AUDIT, "the audit trail")?;
         let trail = self.shared.replica.audit_trail_async().await;
         Ok(trail.map_err(DriverError::storage)?)
     }
@@ -168,7 +167,7 @@ impl Driver {
     async fn try_record_command(&self, entry: &AuditEntry) -> RecordOutcome {
         match self.record_command(entry.clone()).await {
             Ok(()) => RecordOutcome::Done,
-            Err(SettingError::NoAuditTrail(_)) => RecordOutcome::NoTrail,
+            Err(SettingError::Driver(DriverError::LevelTooLow { .. })) => RecordOutcome::NoTrail,
             Err(_) => RecordOutcome::Unknown,
         }
     }
@@ -185,18 +184,6 @@ impl Driver {
         let clock = &self.requests.auditor.clock;
         let mut clock = clock.lock().unwrap_or_else(PoisonError::into_inner);
         clock.assign_timestamp(entry.id(), now, &recorded)
-    }
-}
-
-impl DriverState {
-    /// Fails while the cluster's level is below [`Level::AUDIT`], because a node of an earlier version stops
-    /// at an unknown log entry.
-    pub(super) fn check_audit_level(&self) -> Result<(), SettingError> {
-        let level = self.level();
-        if level < Level::AUDIT {
-            return Err(SettingError::NoAuditTrail(level));
-        }
-        Ok(())
     }
 }
 

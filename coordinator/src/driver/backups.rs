@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use thiserror::Error;
 use tokio::sync::Semaphore;
+use unanimo_core::table::Level;
 
 use super::{Driver, DriverError};
 use crate::raft::BackupPieces;
@@ -17,11 +18,6 @@ const MAX_BACKUPS: usize = 2;
 pub(crate) enum BackupRefusal {
     #[error(transparent)]
     Driver(#[from] DriverError),
-    #[error(
-        "the cluster has no identity yet, so participants could not distinguish a restored one from it: run `unanimo upgrade finish` \
-         once all nodes run this version"
-    )]
-    NoIdentity,
     #[error("{limit} backups are in progress, which is the maximum: wait for them, or end those that hang")]
     TooMany { limit: usize },
 }
@@ -40,9 +36,8 @@ impl Driver {
     pub(crate) async fn backup(&self) -> Result<BackupPieces, BackupRefusal> {
         let shared = &self.shared;
         shared.leader.term()?;
-        if shared.replica.settings().is_none() {
-            return Err(BackupRefusal::NoIdentity);
-        }
+        // Without an identity, participants could not distinguish a restored cluster from this one.
+        shared.require_level(Level::SETTINGS, "a backup")?;
         let permit = Arc::clone(&self.requests.backups.0).try_acquire_owned();
         let permit = permit.map_err(|_| BackupRefusal::TooMany { limit: MAX_BACKUPS })?;
         let pieces = shared.replica.backup().await.map_err(DriverError::from)?;

@@ -1,7 +1,13 @@
-//! Cluster settings, and the level of the replicated protocol that they need.
+//! The settings of a cluster, and its level.
 //!
-//! A new cluster starts at the highest level that all its first members support. During a rolling upgrade the
-//! level is unchanged until an operator finishes the upgrade, so that each node can be rolled back.
+//! Every node applies the same log, so a leader must not propose an entry that some node would not
+//! understand. The cluster's [`Level`] says which entries all nodes understand. A leader refuses a feature of
+//! a higher level with [`DriverState::require_level`].
+//!
+//! A new cluster starts at the highest level that all its first members support. An upgrade leaves the level
+//! as it is, so that each node can be rolled back, until an operator runs `unanimo upgrade finish`. Data that
+//! an older release stored therefore opens at its old level, however low, and reaches the highest level in
+//! one step.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,26 +31,6 @@ use crate::raft::{MembershipError, NodeId};
 const FIRST_LEVELS_TIMEOUT: Duration = Duration::from_secs(5);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The limitations of a cluster below [`Level::SETTINGS`].
-const WITHOUT_SETTINGS: &str = "decisions and idempotency keys expire based on the transaction id's timestamp and the leader's configured \
-                                window, and a cluster that lost all data is indistinguishable from this one";
-/// The limitations of a cluster below [`Level::SHARED_JOURNAL`].
-const WITHOUT_SHARED_JOURNAL: &str = "services whose processes share their journal are not registered";
-
-/// The limitations of a cluster below [`Level::AUDIT`].
-const WITHOUT_AUDIT_TRAIL: &str =
-    "operator commands are logged only by the node that receives them, and no certificate can be revoked";
-
-/// The limitations of a cluster below [`Level::OWNERSHIP`].
-const WITHOUT_OWNERSHIP: &str = "clients that choose the same idempotency key share it";
-
-/// The limitations of a cluster below [`Level::RECOVERY`].
-const WITHOUT_RECOVERY: &str = "the participants of a lost cluster cannot be accepted";
-
-/// The limitations of a cluster below [`Level::APPLIED`].
-const WITHOUT_APPLIED: &str = "a read right after a commit may miss its effects; a repeated interactive call may take effect twice; \
-    a key may run again after a restore or under another name; a copy of a participant may replace the running one";
-
 /// Why a setting of the cluster was not changed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum SettingError {
@@ -63,26 +49,6 @@ pub(crate) enum SettingError {
         highest = Level::HIGHEST
     )]
     UnsupportedLevel(String),
-    /// The cluster has no settings yet.
-    #[error(
-        "the cluster is at level {}, which has no such setting: run `unanimo upgrade finish` once all nodes run this version; \
-         nothing was changed",
-        Level::FIRST
-    )]
-    NoSettings,
-    /// The cluster's level does not support the audit trail or certificate revocation.
-    #[error(
-        "the cluster is at level {0}, and this needs level {needed}: run `unanimo upgrade finish` once all nodes run this version. \
-         Until then each node only logs the commands that it receives",
-        needed = Level::AUDIT
-    )]
-    NoAuditTrail(Level),
-    /// Leaders of earlier versions do not know that the cluster replaces another one.
-    #[error(
-        "the cluster is at level {0}, and a leader of an earlier version could abort the lost cluster's committed transactions: run \
-         `unanimo upgrade finish` once all nodes run this version; nothing was changed"
-    )]
-    CannotReplace(Level),
     /// The revocation list is full, or the caller's certificate has used up its share of the list.
     #[error(
         "{0} certificates are revoked, and the rest of the list is reserved for other operators: use another operator certificate, or \
@@ -143,6 +109,19 @@ impl DriverState {
     pub(super) fn level(&self) -> Level {
         let settings = self.replica.settings();
         settings.map_or(Level::FIRST, |settings| settings.level)
+    }
+
+    /// Refuses a feature that the cluster's level does not have.
+    pub(super) fn require_level(&self, needed: Level, feature: &'static str) -> Result<(), DriverError> {
+        let level = self.level();
+        if level < needed {
+            return Err(DriverError::LevelTooLow {
+                feature,
+                needed,
+                level,
+            });
+        }
+        Ok(())
     }
 
     /// Asks all members for their status. Fails unless all reply.
@@ -252,17 +231,9 @@ impl DriverState {
         }
         let level = self.level();
         if level < Level::HIGHEST {
-            let off = match level {
-                Level::FIRST => WITHOUT_SETTINGS,
-                Level::SETTINGS => WITHOUT_SHARED_JOURNAL,
-                Level::SHARED_JOURNAL => WITHOUT_AUDIT_TRAIL,
-                Level::AUDIT => WITHOUT_OWNERSHIP,
-                Level::OWNERSHIP => WITHOUT_RECOVERY,
-                _ => WITHOUT_APPLIED,
-            };
             tracing::warn!(
-                %level, off,
-                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this version"
+                %level,
+                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this version. `unanimo status` lists what is off until then"
             );
         }
     }
@@ -319,10 +290,10 @@ impl Driver {
     /// Accepts participants of a lost cluster.
     pub(crate) async fn accept_participants_of(&self, lost: ClusterIdentity) -> Result<(), SettingError> {
         self.shared.leader.term()?;
-        let level = self.shared.level();
-        if level < Level::RECOVERY {
-            return Err(SettingError::CannotReplace(level));
-        }
+        // At a lower level, a leader that does not know of the lost cluster could abort its committed
+        // transactions.
+        self.shared
+            .require_level(Level::RECOVERY, "accepting the participants of a lost cluster")?;
         if (self.shared.replica.settings()).is_some_and(|settings| settings.identity == lost) {
             return Err(SettingError::OwnIdentity(lost));
         }
@@ -336,9 +307,7 @@ impl Driver {
     }
 
     async fn change(&self, setting: Setting) -> Result<(), SettingError> {
-        if self.shared.replica.settings().is_none() {
-            return Err(SettingError::NoSettings);
-        }
+        self.shared.require_level(Level::SETTINGS, "this setting")?;
         let applied = self.shared.table.propose(Command::Configure(setting)).await?;
         self.shared.apply_settings(Some(applied));
         tracing::info!(?setting, "cluster setting changed");
@@ -349,9 +318,7 @@ impl Driver {
     pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
-        if shared.replica.settings().is_none() {
-            return Err(SettingError::NoSettings);
-        }
+        shared.require_level(Level::SETTINGS, "removing a participant")?;
         if !shared.replica.is_registered(&participant)? {
             return Err(DriverError::UnknownParticipant { participant }.into());
         }

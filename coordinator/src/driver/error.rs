@@ -114,14 +114,14 @@ pub(crate) enum DriverError {
         address: String,
         finding: &'static str,
     },
-    /// The cluster's level is too low for a participant with several addresses; nothing was registered.
+    /// The cluster's level does not have the feature; nothing was changed.
     #[error(
-        "participant {participant} was not registered: its journal is shared by several processes, which needs level {}, and the cluster \
-         is at level {level}; run `unanimo upgrade finish` once all nodes run this version",
-        Level::SHARED_JOURNAL
+        "{feature} needs level {needed}, and the cluster is at level {level}; run `unanimo upgrade finish` once all nodes run this \
+         version; nothing was changed"
     )]
     LevelTooLow {
-        participant: ParticipantId,
+        feature: &'static str,
+        needed: Level,
         level: Level,
     },
     /// The transaction is older than this cluster, and the lost cluster that this one replaces may have

@@ -47,7 +47,11 @@ impl Driver {
             mut registration,
             purpose,
         } = registering;
-        self.shared.check_level(&participant, &registration.addresses)?;
+        // Only the addresses of a shared journal need more than the first level.
+        self.shared.require_level(
+            registration.addresses.level(),
+            "registering a participant whose processes share a journal",
+        )?;
         if let Addresses::One(address) = &mut registration.addresses {
             let generation = registration.witness.generation;
             *address = self
@@ -153,17 +157,6 @@ fn outdated_reason(known: &Addresses, offered: &Addresses) -> String {
 }
 
 impl DriverState {
-    /// Refuses a variant of `Addresses` that the cluster's level does not support, because a node of an
-    /// earlier version would apply the registration without its addresses.
-    fn check_level(&self, participant: &ParticipantId, addresses: &Addresses) -> Result<(), DriverError> {
-        let level = self.level();
-        if level < addresses.level() {
-            let participant = participant.clone();
-            return Err(DriverError::LevelTooLow { participant, level });
-        }
-        Ok(())
-    }
-
     /// The address at which coordinators reach a participant that registers a single address.
     fn resolve_address(
         &self,

@@ -49,7 +49,7 @@ impl From<DriverError> for Status {
             DriverError::Premature { .. } => refusal(ErrorReason::Premature, message),
             // Not `Malformed`, because another node may be able to determine the participant's host.
             DriverError::UnknownHost { .. } => refusal(ErrorReason::BadState, message),
-            // The participant retries until the upgrade is finished.
+            // A participant retries its registration until the upgrade is finished.
             DriverError::LevelTooLow { .. } => refusal(ErrorReason::BadState, message),
             DriverError::GenerationWaits { .. } => refusal(ErrorReason::BadState, message),
             DriverError::Outdated(_) => refusal(ErrorReason::Outdated, message),

@@ -1,7 +1,7 @@
 //! Removes participants whose data is lost. An operator has applied their decisions by hand, so all these
 //! decisions count as acknowledged.
 
-use unanimo_core::table::{Command, RegistryEntry};
+use unanimo_core::table::{Command, Level, RegistryEntry};
 use unanimo_core::{ParticipantId, TransactionId, coordinator};
 
 use crate::driver::{Driver, DriverError, SettingError};
@@ -15,9 +15,7 @@ impl Driver {
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
-        if shared.replica.settings().is_none() {
-            return Err(SettingError::NoSettings);
-        }
+        shared.require_level(Level::SETTINGS, "removing a participant")?;
         let Some(known) = shared.table.registration(&participant)? else {
             return Err(DriverError::UnknownParticipant { participant }.into());
         };

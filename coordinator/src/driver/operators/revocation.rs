@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use unanimo_core::Timestamp;
 use unanimo_core::access::SerialNumber;
-use unanimo_core::table::{Command, CommandResult, Revocation, may_revoke, revoked_until};
+use unanimo_core::table::{Command, CommandResult, Level, Revocation, may_revoke, revoked_until};
 
 use crate::driver::{Driver, SettingError};
 
@@ -20,7 +20,7 @@ impl Driver {
     ) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
-        shared.check_audit_level()?;
+        shared.require_level(Level::AUDIT, "revoking certificates")?;
         let revoked = shared.replica.revoked();
         if !revoked.contains_key(&serial) && !may_revoke(&revoked, by.as_ref()) {
             return Err(SettingError::TooManyRevoked(revoked.len()));
@@ -41,7 +41,7 @@ impl Driver {
     pub(crate) async fn undo_revocation(&self, serial: SerialNumber) -> Result<(), SettingError> {
         let shared = &self.shared;
         shared.leader.term()?;
-        shared.check_audit_level()?;
+        shared.require_level(Level::AUDIT, "revoking certificates")?;
         if !shared.replica.revoked().contains_key(&serial) {
             return Err(SettingError::NotRevoked(serial));
         }

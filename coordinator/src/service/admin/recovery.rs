@@ -25,7 +25,6 @@ impl From<BackupRefusal> for Status {
             BackupRefusal::TooMany { .. } => {
                 with_retry_after(ErrorReason::Overloaded, refusal.to_string(), BACKUP_RETRY)
             }
-            BackupRefusal::NoIdentity => bad_state(refusal),
         }
     }
 }
