@@ -29,7 +29,6 @@ mod process;
 mod raft;
 mod readiness;
 mod service;
-mod version;
 
 pub use cluster::{BootstrapError, PeerError};
 pub use commands::{
@@ -51,4 +50,10 @@ pub use process::{
 #[cfg(feature = "simulation")]
 pub use raft::seed_raft;
 pub use raft::{DiskExecutor, NodeId, StartError};
-pub use version::{COMMIT, VERSION, VERSION_AND_COMMIT};
+
+/// The version of this program.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The abbreviated hash of the commit that this program was built from. Empty if the build did not find it.
+pub const COMMIT: &str = env!("UNANIMO_COMMIT");
+/// Version and commit as text.
+pub const VERSION_AND_COMMIT: &str = env!("UNANIMO_VERSION");

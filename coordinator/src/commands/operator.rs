@@ -1,23 +1,25 @@
 //! The client of `unanimo.v1.Admin`: operator commands for a single node.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
+use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 use unanimo_core::{Address, TransactionId, with_causes};
-use unanimo_proto::never_processed;
-use unanimo_proto::v1::{self, admin_client::AdminClient};
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::{never_processed, v1};
 use unanimo_transport::certificate::RoleTable;
+use unanimo_transport::revocations::{REFRESH_INTERVAL, learn};
 use unanimo_transport::{
     BadAddress, Connector, Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector,
     certificate_refused,
 };
 
-use super::audit_text;
-use super::status_text::describe;
+use super::text::{audit_json, audit_line, describe};
 use crate::driver::is_without_reply;
 use crate::raft::SNAPSHOT_TIMEOUT;
 
@@ -266,7 +268,7 @@ impl Operator {
     pub async fn audit_trail(&self, json: bool) -> Result<String, OperatorError> {
         let request = v1::GetAuditTrailRequest::default();
         let trail = self.call(async |mut node| node.get_audit_trail(request).await);
-        let line = if json { audit_text::json } else { audit_text::text };
+        let line = if json { audit_json } else { audit_line };
         Ok(trail.await?.entries.iter().map(line).collect())
     }
 
@@ -405,6 +407,34 @@ impl Operator {
 /// Whether the node may have processed the request, and no reply has arrived.
 fn is_reply_lost(error: &Status) -> bool {
     is_without_reply(error) && !never_processed(error) && !certificate_refused(error)
+}
+
+/// Makes the commands of an operator refuse revoked nodes: learns the revoked certificates before a command
+/// makes its first call, and keeps the list up to date until the runtime ends.
+///
+/// An operator usually names one node, which may be the revoked one. So this also asks the nodes that the
+/// given ones list.
+pub async fn follow_revocations(connector: &Arc<dyn Connector>, given: &[String]) {
+    if connector.credentials().is_none() {
+        return;
+    }
+    let mut nodes = learn(&**connector, given).await;
+    nodes.extend(given.iter().cloned());
+    let connector = Arc::clone(connector);
+    if nodes.len() > given.len() {
+        ask_all(&*connector, &mut nodes).await;
+    }
+    tokio::spawn(async move {
+        loop {
+            sleep(REFRESH_INTERVAL).await;
+            ask_all(&*connector, &mut nodes).await;
+        }
+    });
+}
+
+async fn ask_all(connector: &dyn Connector, nodes: &mut BTreeSet<String>) {
+    let asked: Vec<String> = nodes.iter().cloned().collect();
+    nodes.extend(learn(connector, &asked).await);
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! Reading continues after a problem, so that an operator sees all of them: `file` skips values of the wrong
 //! type, `environment` replaces values, and `draft` checks the result.
 
-pub(crate) mod data_folder;
 mod draft;
 mod environment;
 mod file;
@@ -35,6 +34,18 @@ pub use sections::retention::RetentionConfig;
 pub(crate) use sections::retention::check_window;
 pub use sections::tls::TlsConfig;
 pub(crate) use settings::describe_settings;
+
+/// The names of the log, the snapshots and the table in a node's data folder.
+pub(crate) mod data_folder {
+    pub(crate) const LOG: &str = "log";
+    pub(crate) const SNAPSHOTS: &str = "snapshots";
+    pub(crate) const TABLE: &str = "table";
+    /// The table creates this file beside its folder.
+    const TABLE_LOCK: &str = "table.lock";
+
+    /// The entries that a node has to be able to write to.
+    pub(crate) const WRITABLE_ENTRIES: [&str; 4] = [TABLE_LOCK, TABLE, LOG, SNAPSHOTS];
+}
 
 /// The configuration of one coordinator node: a TOML file, and environment variables for some of its keys.
 /// See `coordinator/config/node1.toml` for a sample with every key explained.

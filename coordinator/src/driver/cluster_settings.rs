@@ -12,13 +12,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 use unanimo_core::access::SerialNumber;
-use unanimo_core::table::{
-    ClusterIdentity, Command, CommandResult, Horizon, Level, Setting, Settings, View as _,
-};
+use unanimo_core::table::{ClusterIdentity, Command, CommandResult, Horizon, Level, Setting, Settings};
 use unanimo_core::{ParticipantId, TransactionId};
 
 use super::state::DriverState;
@@ -312,78 +310,5 @@ impl Driver {
         self.shared.apply_settings(Some(applied));
         tracing::info!(?setting, "cluster setting changed");
         Ok(())
-    }
-
-    /// Removes a participant that is permanently gone. Its name can register again.
-    pub(crate) async fn remove_participant(&self, participant: ParticipantId) -> Result<(), SettingError> {
-        let shared = &self.shared;
-        shared.leader.term()?;
-        shared.require_level(Level::SETTINGS, "removing a participant")?;
-        if !shared.replica.is_registered(&participant)? {
-            return Err(DriverError::UnknownParticipant { participant }.into());
-        }
-        if let Some(transaction) = shared.find_unacknowledged(&participant).await? {
-            return Err(SettingError::UnacknowledgedDecision {
-                participant,
-                transaction,
-            });
-        }
-        let command = Command::Unregister {
-            participant: participant.clone(),
-        };
-        shared.table.propose(command).await?;
-        shared.participants.remove(&participant);
-        tracing::info!(%participant, "participant removed");
-        Ok(())
-    }
-}
-
-impl DriverState {
-    /// A transaction whose decision this participant has yet to acknowledge.
-    async fn find_unacknowledged(
-        &self,
-        participant: &ParticipantId,
-    ) -> Result<Option<TransactionId>, DriverError> {
-        const PAGE: usize = 256;
-        let mut after = None;
-        loop {
-            let page = self.replica.unended_async(after, PAGE).await;
-            let page = page.map_err(DriverError::storage)?;
-            let Some((last, _)) = page.last() else {
-                return Ok(None);
-            };
-            after = Some(*last);
-            let page = page.into_iter();
-            let named = page.filter(|(_, record)| record.unacknowledged.contains(participant));
-            // Checks the transactions concurrently, so that a page takes only as long as its slowest
-            // transaction.
-            let checked = named.map(|(transaction, _)| self.filter_unacknowledged(transaction, participant));
-            let open = try_join_all(checked).await?;
-            if let Some(open) = open.into_iter().flatten().next() {
-                return Ok(Some(open));
-            }
-        }
-    }
-
-    /// Returns the transaction, unless the participant has acknowledged its decision. A transaction's task
-    /// records all acknowledgements together once the last one arrives. This method records those received so
-    /// far without waiting, because the next leader would otherwise redeliver the decision to the removed
-    /// participant, which it cannot reach.
-    async fn filter_unacknowledged(
-        &self,
-        transaction: TransactionId,
-        participant: &ParticipantId,
-    ) -> Result<Option<TransactionId>, DriverError> {
-        let progress = self.progress(transaction).await;
-        if let Some(command) = progress.and_then(|(_, progress)| progress.acknowledged)
-            && let Command::Acknowledge { participants, .. } = &command
-            && participants.contains(participant)
-        {
-            self.table.propose(command).await?;
-        }
-        // An acknowledgement of an earlier generation does not count (R11).
-        let record = self.table.record(transaction)?;
-        let open = record.filter(|record| record.unacknowledged.contains(participant));
-        Ok(open.map(|_| transaction))
     }
 }

@@ -16,7 +16,6 @@ mod cluster_settings;
 mod error;
 mod operators;
 mod participant_calls;
-mod participant_versions;
 mod registrations;
 mod requests;
 mod retention;
@@ -52,10 +51,10 @@ pub(crate) use operators::{
     TransactionState,
 };
 pub(crate) use participant_calls::{Failure, HealthReport, is_without_reply};
-use participant_versions::ParticipantVersions;
-use registrations::PendingRegistrations;
+use registrations::{ParticipantVersions, PendingRegistrations};
 pub(crate) use requests::Timing;
 use state::DriverState;
+use state::active_transactions::Ages;
 use state::in_doubt::InDoubtTransactions;
 use transaction_usage::Load;
 
@@ -165,6 +164,11 @@ impl Driver {
     /// Counts the transactions that this node is running.
     pub(crate) fn load(&self) -> Load {
         self.shared.usage.load()
+    }
+
+    /// How long the oldest transactions have been active, for the gauges.
+    pub(crate) fn ages(&self) -> Ages {
+        self.shared.leader.running().ages()
     }
 
     /// Refuses new transactions, and waits up to `timeout` until the callers of the active ones have their

@@ -1,7 +1,9 @@
-//! Registration of participants (R11).
+//! Registration of participants (R11), and the versions that they report when they register.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _};
@@ -193,5 +195,40 @@ impl DriverState {
             tracing::warn!(%participant, %address, "participant registered 0.0.0.0 but is called over IPv6; listen on [::], or register a host");
         }
         Ok(address.to_string())
+    }
+}
+
+/// Maximum number of versions (R14).
+const MAX_VERSIONS: usize = 100_000;
+
+/// The version that each participant reported when it last registered with this leader. Participants register
+/// again every 30 seconds.
+#[derive(Default)]
+pub(super) struct ParticipantVersions(Mutex<BTreeMap<ParticipantId, String>>);
+
+impl ParticipantVersions {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<ParticipantId, String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Driver {
+    /// Notes the version of a registered participant.
+    pub(crate) fn note_version(&self, participant: ParticipantId, version: Option<&str>) {
+        let mut versions = self.requests.versions.lock();
+        // Clears a full map, because nothing else evicts removed participants. Live participants report their
+        // version again.
+        if versions.len() >= MAX_VERSIONS {
+            versions.clear();
+        }
+        match version {
+            Some(version) => drop(versions.insert(participant, version.to_owned())),
+            None => drop(versions.remove(&participant)),
+        }
+    }
+
+    /// The version of a participant, if this node knows it.
+    pub(crate) fn version_of(&self, participant: &ParticipantId) -> Option<String> {
+        self.requests.versions.lock().get(participant).cloned()
     }
 }

@@ -8,7 +8,7 @@ use unanimo_core::{AbortReason, Decision, ParticipantId};
 use unanimo_proto::ErrorReason;
 use unanimo_transport::{Credentials, refused_connections};
 
-use super::names::{
+use super::catalogue::{
     ADDRESSES_FAILING, ADOPTED, ALARMS, CERTIFICATE_REMAINING, CERTIFICATE_RENEWAL, CONNECTIONS_REFUSED,
     DECISION_TIME, FORBIDDEN, FORGOTTEN, HANDSHAKES_FAILED, INQUIRIES, INQUIRY_CALLS, LEADER_CHANGES,
     LOG_SYNC_TIME, PARTICIPANT_FAILING, REFUSALS, RELOADS_FAILED, REPLIES_REFUSED, TRANSACTIONS,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics::{Gauge, Histogram, gauge, histogram};
 use unanimo_core::ParticipantId;
 
-use super::names::{
+use super::catalogue::{
     CLUSTER_TIME_STILL, COMPLETING, DISK_AVAILABLE, DISK_SIZE, IN_FLIGHT, IS_LEADER, LEADER_KNOWN,
     OLDEST_COMPLETING, OLDEST_IN_FLIGHT, OVERDUE_VOTES, PEER_LAG, PEER_SILENT, PLAIN_TEXT_ACCEPTED,
     RETENTION, TERM, UNAPPLIED, VOTE_TIME, WAITING_DECISIONS, WATERMARK_AGE,

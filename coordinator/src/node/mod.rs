@@ -1,11 +1,11 @@
 //! One coordinator node: starts its parts, runs until it is stopped or fails, and shuts them down.
 
 mod error;
-mod handover;
 mod http_port;
 mod observer;
 mod parts;
 mod server;
+mod shutdown;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::Address;
@@ -27,19 +26,13 @@ use crate::process::{DiskSpaceReader, ReloadSignal};
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};
 pub use error::RunError;
-use handover::hand_over;
 use http_port::export;
 pub use http_port::{ExportError, export_metrics, watch_exporter};
 use observer::observe;
 pub use parts::Parts;
 pub use server::IncomingConnections;
 use server::Services;
-
-/// How long a stopping node waits for its tasks and for open connections.
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients
-/// find the next leader sooner once their connection is closed.
-const FAILED_STOP_TIMEOUT: Duration = Duration::from_millis(250);
+use shutdown::Node;
 
 /// Runs one node until `shutdown` completes or the node fails.
 pub async fn run(
@@ -191,40 +184,6 @@ async fn run_node(
     node.stop(result).await
 }
 
-/// The running parts of a node.
-struct Node {
-    replica: Replica,
-    driver: Driver,
-    readiness: Readiness,
-    server: JoinHandle<Result<(), tonic::transport::Error>>,
-    /// Stops the server.
-    stopping: CancellationToken,
-    background: [AbortOnDropHandle<()>; 2],
-}
-
-impl Node {
-    /// Shuts the node down. `result` is the reason; only a node that has not failed hands over its
-    /// leadership.
-    async fn stop(self, result: Result<(), RunError>) -> Result<(), RunError> {
-        self.readiness.stop();
-        let timeout = if result.is_ok() {
-            hand_over(&self.replica, &self.driver).await;
-            STOP_TIMEOUT
-        } else {
-            FAILED_STOP_TIMEOUT
-        };
-        self.stopping.cancel();
-        drop(self.background);
-        self.driver.stop(timeout).await;
-        self.replica.shutdown().await;
-        // Waits with a timeout, so that open connections cannot keep the process alive.
-        match tokio::time::timeout(timeout, self.server).await {
-            Ok(Ok(served)) => result.and(served.map_err(RunError::from)),
-            Ok(Err(_)) | Err(_) => result,
-        }
-    }
-}
-
 fn warn_about_plain_text(config: &Config) {
     if !config.accepts_plain_text() {
         return;
@@ -286,6 +245,7 @@ async fn until_stopped(
 #[cfg(test)]
 mod tests {
     use tempfile::TempDir;
+    use tokio::task::JoinHandle;
     use tonic::transport::server::TcpIncoming;
 
     use super::*;

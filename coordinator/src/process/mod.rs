@@ -2,18 +2,36 @@
 
 mod disk_space;
 mod http_request;
-mod log_output;
-mod logging;
-#[cfg(feature = "otlp")]
-mod reporting_exporter;
-mod runtime;
+mod log;
 mod signals;
 mod span_export;
 
+use std::io;
+use std::num::NonZero;
+use std::thread::available_parallelism;
+
+use tokio::runtime::{Builder, Runtime};
+
 pub(crate) use disk_space::DiskSpaceReader;
 pub(crate) use http_request::serve_request;
-pub use log_output::{LOG_FILTER, LogLines, LogOutput};
-pub use logging::{LogFormat, log_to};
-pub use runtime::runtime;
+pub use log::{LOG_FILTER, LogFormat, LogLines, LogOutput, log_to};
 pub use signals::{ReloadSignal, server_signals, until_terminated};
 pub use span_export::SpanExport;
+
+/// The runtime for a process that runs a node: one worker for every two processors, or
+/// `TOKIO_WORKER_THREADS`.
+///
+/// The other processors run the threads that write the log and the table. A transaction is many short tasks,
+/// and waking a sleeping worker for each costs more than queueing them on a busy one.
+///
+/// # Errors
+///
+/// The system refuses to start the threads.
+pub fn runtime() -> io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        let processors = available_parallelism().map_or(1, NonZero::get);
+        builder.worker_threads(processors.div_ceil(2));
+    }
+    builder.enable_all().build()
+}

@@ -47,7 +47,7 @@ impl SpanExport {
     #[cfg(feature = "otlp")]
     fn connect() -> Self {
         let exporter = match opentelemetry_otlp::SpanExporter::builder().with_tonic().build() {
-            Ok(exporter) => super::reporting_exporter::ReportingExporter::new(exporter),
+            Ok(exporter) => reporting::ReportingExporter::new(exporter),
             Err(error) => {
                 tracing::warn!(%error, "no spans are exported: set the collector address to http://HOST:4317");
                 return Self::default();
@@ -67,6 +67,52 @@ impl Drop for SpanExport {
         if let Some(provider) = &self.provider {
             // After the timeout the last spans are lost.
             let _ = provider.shutdown_with_timeout(FLUSH_TIMEOUT);
+        }
+    }
+}
+
+#[cfg(feature = "otlp")]
+mod reporting {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use opentelemetry_otlp::SpanExporter;
+    use opentelemetry_sdk::Resource;
+    use opentelemetry_sdk::error::OTelSdkResult;
+    use opentelemetry_sdk::trace::{self, SpanData};
+
+    /// Logs when the collector stops accepting spans, and when it recovers. The exporter itself would log
+    /// each failed batch.
+    #[derive(Debug)]
+    pub(super) struct ReportingExporter {
+        exporter: SpanExporter,
+        fails: AtomicBool,
+    }
+
+    impl ReportingExporter {
+        pub(super) fn new(exporter: SpanExporter) -> Self {
+            Self {
+                exporter,
+                fails: AtomicBool::new(false),
+            }
+        }
+    }
+
+    impl trace::SpanExporter for ReportingExporter {
+        async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+            let exported = self.exporter.export(batch).await;
+            let failed = self.fails.swap(exported.is_err(), Ordering::Relaxed);
+            match &exported {
+                Err(error) if !failed => {
+                    tracing::warn!(%error, "span export failed; dropping spans until the collector accepts them");
+                }
+                Ok(()) if failed => tracing::info!("span export resumed"),
+                Ok(()) | Err(_) => {}
+            }
+            exported
+        }
+
+        fn set_resource(&mut self, resource: &Resource) {
+            self.exporter.set_resource(resource);
         }
     }
 }

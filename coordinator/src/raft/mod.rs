@@ -31,12 +31,9 @@
 mod adapter;
 mod address_change;
 mod backup;
-mod blocking;
 mod entry_size;
 mod error;
 mod failure;
-mod handle;
-mod lag;
 mod log;
 mod membership;
 mod network;

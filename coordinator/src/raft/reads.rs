@@ -12,11 +12,10 @@ use unanimo_core::table::{
 };
 use unanimo_core::{ParticipantId, TransactionId};
 
-use super::blocking;
+use super::adapter::runtime::run_blocking;
 use super::replica::Replica;
-use super::table::decision_pages::{DecidedPage, scan_decided};
 use super::table::expiry::{self, ClosedKeys, ClosedRecords};
-use super::table::layout::{self, ReadTableError, UNENDED};
+use super::table::layout::{self, DecidedPage, ReadTableError, UNENDED, scan_decided};
 
 impl Replica {
     pub(crate) fn record(
@@ -58,7 +57,7 @@ impl Replica {
     pub(crate) async fn audit_trail_async(&self) -> std::io::Result<Vec<AuditEntry>> {
         let replica = self.clone();
         let read = move || replica.shared.storage.read(layout::audit_trail);
-        Ok(blocking::run(self.shared.background, read).await??)
+        Ok(run_blocking(self.shared.background, read).await??)
     }
 
     /// The ids of the audit entries with this outcome.
@@ -113,7 +112,7 @@ impl Replica {
             let known = replica.registrations(None, limit);
             known.map(|known| known.len())
         };
-        Ok(blocking::run(self.shared.background, count).await??)
+        Ok(run_blocking(self.shared.background, count).await??)
     }
 
     /// Scans up to `limit` decided transactions after `after` and filters them, without blocking the calling
@@ -129,7 +128,7 @@ impl Replica {
             let storage = &replica.shared.storage;
             storage.read(|table| scan_decided(table, after, limit, selects))
         };
-        Ok(blocking::run(self.shared.background, read).await??)
+        Ok(run_blocking(self.shared.background, read).await??)
     }
 
     /// Like [`unended`](Self::unended), without blocking the calling task.
@@ -139,7 +138,7 @@ impl Replica {
         limit: usize,
     ) -> std::io::Result<Vec<(TransactionId, DecisionRecord)>> {
         let replica = self.clone();
-        Ok(blocking::run(self.shared.background, move || replica.unended(after, limit)).await??)
+        Ok(run_blocking(self.shared.background, move || replica.unended(after, limit)).await??)
     }
 
     /// The first `limit` transactions after `after` that are decided and not acknowledged by all members, by

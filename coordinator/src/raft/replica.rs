@@ -17,22 +17,21 @@ use unanimo_core::table::{Command, CommandResult};
 use unanimo_journal::{DiskExecutor, RunningWriter};
 use unanimo_proto::storage::encode_commands;
 
-use super::adapter::type_config::{Commands, TypeConfig};
+use super::adapter::runtime::run_blocking;
+use super::adapter::type_config::{Commands, Metrics, Raft, TypeConfig};
 use super::error::{ProposeError, StartError};
 use super::failure::{Cause, NodeFailure};
-use super::handle::{Metrics, Raft};
-use super::lag::LagMeter;
-use super::log::purger;
-use super::network::leader_contact::LeaderContact;
-use super::network::leader_watch::LeaderWatch;
+use super::log::purge;
+use super::network::leader_watch::{LeaderContact, LeaderWatch};
 use super::network::outbound::Network;
 use super::network::rejoin_guard::RejoinGuard;
 use super::network::service::RaftService;
 use super::network::snapshot_intake::SnapshotIntake;
+use super::status::{self, LagMeter};
 use super::storage::Storage;
 use super::table::layout::{RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES, record_bytes, registration_bytes};
 use super::types::{Leader, Leadership, NodeId, ReplicaOptions, ReplicaParts, ReplicaStatus};
-use super::{blocking, entry_size, raft_config, status};
+use super::{entry_size, raft_config};
 
 /// How long a node waits for a snapshot that an operator requests.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -83,7 +82,7 @@ impl Replica {
         let config = raft_config::of(&options)?;
         let (connector, background) = (Arc::clone(&parts.connector), parts.background);
         let opening = options.clone();
-        let opened = blocking::run(background, move || Storage::open(&opening, parts)).await;
+        let opened = run_blocking(background, move || Storage::open(&opening, parts)).await;
         let (storage, writer) = opened.map_err(StartError::Thread)??;
         let network = Network::new(
             &options,
@@ -129,7 +128,7 @@ impl Replica {
         );
         let watching = watch.run(stopping.clone());
         tokio::spawn(failure.supervise("the leader's failure detector", watching));
-        let purging = purger::run(
+        let purging = purge::run(
             raft.clone(),
             snapshots,
             network.transfers().subscribe(),

@@ -23,23 +23,22 @@ use unanimo_proto::storage::decode_commands;
 use unanimo_table::Table;
 use unanimo_transport::{Clock as _, SystemClock};
 
+use super::adapter::runtime::run_blocking;
 use super::adapter::type_config::{
     Commands, Entry, LogId, Outcome, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use super::blocking;
 use super::entry_size::SHARED_BATCH_BYTES;
 use super::error::StartError;
 use super::failure::NodeFailure;
 use super::snapshot::install;
 use super::snapshot::store::{Snapshot, SnapshotFile, SnapshotStore};
 use super::table::applied_state::{AppliedState, check_level};
+use super::table::caches::{OperatorLists, RegistrationCache};
 use super::table::indexed_batch::IndexedBatch;
 use super::table::layout::{
     APPLIED, AUDIT, BINDINGS, HORIZON, INSTALLING, RECORDS, REGISTRATIONS, REVOKED, ReadTableError,
 };
-use super::table::operator_lists::OperatorLists;
 use super::table::read_view::{BeforeImages, ReadView};
-use super::table::registration_cache::RegistrationCache;
 use crate::audit_log;
 
 /// Maximum number of entries in one batch. Bounds how long the proposer of the first entry waits.
@@ -318,7 +317,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             snapshot.state()
         );
         let shared = Arc::clone(&self.shared);
-        blocking::run(self.shared.background, move || {
+        run_blocking(self.shared.background, move || {
             shared.fail_stop(shared.install(snapshot))
         })
         .await?
@@ -334,7 +333,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let shared = Arc::clone(&self.shared);
-        let built = blocking::run(self.shared.background, move || shared.fail_stop(shared.build())).await??;
+        let built = run_blocking(self.shared.background, move || shared.fail_stop(shared.build())).await??;
         Ok(as_snapshot(built))
     }
 }

@@ -1,12 +1,15 @@
-//! Translates openraft's metrics into the status of a replica.
+//! The status of a replica, translated from openraft's metrics, and its replication lag.
 
 use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::{Instant as _, LogIdOptionExt as _, ServerState};
+use tokio::time::Instant;
+use unanimo_core::coordinator::ReplicationLag;
 
-use super::adapter::type_config::TypeConfig;
-use super::handle::{Metrics, leads};
+use super::adapter::type_config::{Metrics, TypeConfig, leads};
+use super::state_machine::StateMachine;
 use super::types::{Leader, Leadership, NodeId, NodeStatus, ReplicaStatus, Role};
 
 pub(super) fn leadership(metrics: &Metrics) -> Leadership {
@@ -90,5 +93,45 @@ fn role(metrics: &Metrics) -> Role {
         ServerState::Candidate => Role::Candidate,
         ServerState::Learner => Role::Learner,
         ServerState::Shutdown => Role::Stopped,
+    }
+}
+
+/// Supplies the clock and the applied index to [`ReplicationLag`], which has the rules.
+pub(crate) struct LagMeter {
+    lag: Mutex<ReplicationLag>,
+    machine: StateMachine,
+    started: Instant,
+}
+
+impl LagMeter {
+    pub(super) fn new(machine: StateMachine) -> Self {
+        Self {
+            lag: Mutex::default(),
+            machine,
+            started: Instant::now(),
+        }
+    }
+
+    /// Records the commit index in a message of the leader.
+    pub(super) fn note_commit_index(&self, leader_commit: u64) {
+        let applied = self.machine.applied_index();
+        self.lock()
+            .receive(leader_commit, applied, self.started.elapsed());
+    }
+
+    /// Records that this node has applied its own proposal.
+    pub(crate) fn note_own_commit(&self, proposed_at: Instant) {
+        self.lock()
+            .note_own_commit(proposed_at.duration_since(self.started));
+    }
+
+    /// How far this node's table is behind the leader's; none if it has not caught up since its start.
+    pub(crate) fn measure(&self) -> Option<Duration> {
+        let applied = self.machine.applied_index();
+        self.lock().measure(applied, self.started.elapsed())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ReplicationLag> {
+        self.lag.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,21 +9,20 @@ use unanimo_core::table::{RegistryEntry, Settings};
 use unanimo_journal::{DiskExecutor, Writer};
 use unanimo_table::Table;
 
-use super::adapter::runtime::spawn_for;
-use super::blocking;
+use super::adapter::runtime::{run_blocking, spawn_for};
+use super::adapter::type_config::Raft;
 use super::entry_size::MAX_APPEND_BYTES;
 use super::error::StartError;
 use super::failure::NodeFailure;
-use super::handle::Raft;
-use super::log::identity::LogIdentity;
+use super::log::record::LogIdentity;
 use super::log::store::LogStore;
 use super::log::sync_counter::CountingDisk;
 use super::network::outbound::Network;
 use super::snapshot::store::SnapshotStore;
 use super::state_machine::StateMachine;
 use super::table::applied_state::AppliedState;
+use super::table::caches::OperatorLists;
 use super::table::layout::ReadTableError;
-use super::table::operator_lists::OperatorLists;
 use super::types::{NodeId, ReplicaOptions, ReplicaParts};
 
 pub(super) struct Storage {
@@ -199,7 +198,7 @@ impl Storage {
     /// Writes a checkpoint of the table, so that the next start replays fewer entries.
     pub(super) async fn checkpoint(&self) {
         let table = Arc::clone(&self.table);
-        if let Ok(Err(error)) = blocking::run(self.background, move || table.checkpoint()).await {
+        if let Ok(Err(error)) = run_blocking(self.background, move || table.checkpoint()).await {
             tracing::warn!(%error, "checkpoint at shutdown failed; the next start replays more log entries");
         }
     }

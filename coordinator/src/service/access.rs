@@ -13,17 +13,18 @@ use futures::future::{Either, Ready, ready};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use tonic::metadata::MetadataMap;
+use tonic::service::Interceptor;
 use tonic::{Extensions, Status};
 use tower::{Layer, Service};
 use unanimo_core::access::{Call, Forbidden, Principal, Role, RoleKind};
 use unanimo_core::table::HolderId;
 use unanimo_core::{ClientId, ParticipantId};
+use unanimo_proto::identity::{Caller, check_identity, identity_from_metadata};
 use unanimo_proto::{forbidden, tls_required};
 use unanimo_transport::certificate::{HolderNames, RoleTable};
 use unanimo_transport::{Peer, PlainText};
 
-use super::holder::{forwarded_holder, rename, set_holder};
-use super::origin::{FORWARDED, ORIGIN};
+use super::caller::{FORWARDED, ORIGIN, forwarded_holder, rename, set_holder};
 use super::status::no_leader;
 use crate::config::Config;
 use crate::driver::{CommandFailure, Driver};
@@ -313,5 +314,35 @@ where
                 Either::Right(ready(Ok(response)))
             }
         }
+    }
+}
+
+/// Refuses the calls of initiators and participants that are meant for another cluster of the same name.
+#[derive(Clone)]
+pub(crate) struct IdentityCheck {
+    driver: Driver,
+}
+
+impl IdentityCheck {
+    pub(crate) fn new(driver: Driver) -> Self {
+        Self { driver }
+    }
+}
+
+impl Interceptor for IdentityCheck {
+    fn call(&mut self, request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
+        let settings = self.driver.settings();
+        check_identity(settings, request.metadata()).map_err(|error| {
+            // A follower may lag, and not have applied the cluster's identity or the latest
+            // `accept-participants` yet.
+            let participant = identity_from_metadata(request.metadata(), Caller::Participant);
+            let may_lag = settings.is_none() || participant.is_ok_and(|named| named.is_some());
+            if may_lag && !self.driver.is_ready() {
+                no_leader()
+            } else {
+                error
+            }
+        })?;
+        Ok(request)
     }
 }

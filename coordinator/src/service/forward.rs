@@ -16,7 +16,7 @@ use unanimo_transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
 
 use super::GrpcResult;
 use super::access::set_caller;
-use super::origin::{FORWARDED, ORIGIN};
+use super::caller::{FORWARDED, ORIGIN};
 use super::status::no_leader;
 use crate::raft::{Leader, NodeId, Replica};
 

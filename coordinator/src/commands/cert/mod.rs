@@ -7,7 +7,6 @@
 mod authority;
 mod error;
 mod files;
-mod hosts;
 mod own_folder;
 
 use std::collections::BTreeMap;
@@ -17,14 +16,14 @@ use clap::{Args, Subcommand, value_parser};
 use unanimo_core::access::{AllowedMembers, Role};
 use unanimo_core::{Address, ClientId, ClusterId, OperatorId, ParticipantId};
 
-use super::paths::expanded_path;
+use super::arguments::expanded_path;
 use crate::config::Config;
-use authority::{AUTHORITY, Authority};
-pub use error::CertError;
+use authority::{AUTHORITY, Authority, HostPattern, hosts_of_node};
 use files::exists;
-use hosts::{HostPattern, hosts_of_node};
-pub(super) use own_folder::replaced_certificates;
 use own_folder::{OwnFolder, is_unlimited};
+
+pub use error::CertError;
+pub(super) use own_folder::replaced_certificates;
 
 /// The default name of an operator.
 const OPERATOR: &str = "operator";

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::view::ClusterView;
-use crate::commands::counts;
+use crate::commands::text;
 
 /// Why no node of a cluster answers as its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl fmt::Display for NoLeader {
         match self {
             Self::NotFormed => f.write_str("no node leads: the cluster has not formed yet"),
             Self::NoMajority { answering, voters } => {
-                let answering = counts::answering(*answering, *voters, "voter");
+                let answering = text::answering(*answering, *voters, "voter");
                 write!(f, "no node leads: {answering}, which is not a majority")
             }
             Self::Unreachable { leader } => {

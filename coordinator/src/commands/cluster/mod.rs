@@ -1,13 +1,10 @@
 //! Operator commands for a whole cluster. The address of any node is enough to find the others.
 
 mod diagnosis;
-mod interventions;
 mod leadership;
 mod lock_chain;
 mod overview;
-mod participant_cache;
 mod revocation;
-mod shared_channels;
 mod status;
 mod status_output;
 mod transactions;
@@ -21,11 +18,10 @@ use unanimo_transport::{Connector, TcpConnector};
 
 use super::operator::{Operator, OperatorError};
 use leadership::NoLeader;
-pub(crate) use participant_cache::ParticipantCache;
-use shared_channels::SharedChannels;
+pub(crate) use overview::ParticipantCache;
 pub use status::{ClusterCondition, ClusterStatus};
 pub use transactions::{TransactionList, TransactionQuery};
-use view::ClusterView;
+use view::{ClusterView, SharedChannels};
 pub use why::Explanation;
 
 /// Calls all nodes of a cluster on behalf of an operator.

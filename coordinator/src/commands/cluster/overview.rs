@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use unanimo_core::TransactionId;
-use unanimo_proto::v1::{self, participant_status::Health, transaction_status::State};
+use unanimo_proto::v1;
+use unanimo_proto::v1::participant_status::Health;
+use unanimo_proto::v1::transaction_status::State;
 
 use super::status::ClusterStatus;
 use super::transactions::TransactionQuery;
 use super::view::ClusterView;
 use super::why::Explanation;
-use super::{ClusterOperator, OperatorError, ParticipantCache};
+use super::{ClusterOperator, OperatorError};
 
 /// How many of the stuck transactions are shown. Each costs a call to its members.
 const MAX_STUCK: usize = 10;
@@ -139,6 +141,34 @@ impl Overview {
     }
 }
 
+/// Average number of participants that the page reads per second. The leader's work for a read grows with the
+/// number of participants.
+const READ_PER_SECOND: usize = 1000;
+
+/// The participants as of the page's last read. The cache bounds the load that the page puts on the leader,
+/// so its time to live grows with their number.
+#[derive(Default)]
+pub(crate) struct ParticipantCache {
+    participants: Vec<v1::ParticipantStatus>,
+    /// None before the first read.
+    read_at: Option<Instant>,
+}
+
+impl ParticipantCache {
+    /// The cached participants. Awaits `read` only if the cache has expired.
+    pub(super) async fn get(
+        &mut self,
+        read: impl Future<Output = Result<Vec<v1::ParticipantStatus>, OperatorError>>,
+    ) -> Result<Vec<v1::ParticipantStatus>, OperatorError> {
+        let lifetime = Duration::from_secs((self.participants.len() / READ_PER_SECOND) as u64);
+        if self.read_at.is_none_or(|at| at.elapsed() >= lifetime) {
+            self.participants = read.await?;
+            self.read_at = Some(Instant::now());
+        }
+        Ok(self.participants.clone())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::view::{NodeAnswer, NodeView};
@@ -184,5 +214,17 @@ mod tests {
         let committed: Vec<u64> = samples.map(|sample| sample.committed).collect();
         assert_eq!(committed, [7]);
         assert_eq!(overview.nodes().count(), 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_participants_are_read_less_often_than_few() {
+        let mut cache = ParticipantCache::default();
+        // Each case has the number of participants, the number that the page shows, and the time until the
+        // next read.
+        for (count, shown, pause_ms) in [(1, 1, 0), (5000, 5000, 4999), (2, 5000, 1), (2, 2, 0), (3, 3, 0)] {
+            let read = async { Ok::<_, OperatorError>(vec![v1::ParticipantStatus::default(); count]) };
+            assert_eq!(cache.get(read).await.unwrap().len(), shown);
+            tokio::time::advance(Duration::from_millis(pause_ms)).await;
+        }
     }
 }

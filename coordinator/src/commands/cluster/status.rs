@@ -9,7 +9,7 @@ use super::leadership::NoLeader;
 use super::transactions::{TransactionQuery, awaited, read, round_for_display};
 use super::view::{ClusterView, NodeView};
 use super::{ClusterOperator, OperatorError};
-use crate::commands::counts::format_count;
+use crate::commands::text::format_count;
 
 /// A transaction that waits longer than this needs attention. Participants report stuck branches after the
 /// same time.

@@ -3,13 +3,15 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
-use unanimo_proto::v1::{self, participant_status::Health};
+use unanimo_proto::v1;
+use unanimo_proto::v1::participant_status::Health;
 
 use super::status::{ClusterStatus, LONG_WAIT, gibibytes};
 use super::upgrade::describe_version;
 use super::view::NodeView;
-use crate::commands::counts::{answering, format_count};
-use crate::commands::status_text::{describe_participant, describe_role, describe_settings};
+use crate::commands::text::{
+    answering, describe_participant, describe_role, describe_settings, format_count,
+};
 
 impl ClusterStatus {
     /// As text, for people.

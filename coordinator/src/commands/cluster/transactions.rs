@@ -1,4 +1,5 @@
-//! `unanimo transactions`: lists open or decided transactions.
+//! `unanimo transactions` lists open or decided transactions. `unanimo abort` and `unanimo settle` end one
+//! that waits: the leader executes them, and records them in the audit trail with their reasons.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,9 +7,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use unanimo_core::{Decision, in_one_line};
+use unanimo_core::{AbortReason, Decision, TransactionId, in_one_line};
 use unanimo_proto::Outcome;
-use unanimo_proto::v1::{self, lock_holder::Holder, member_status, transaction_status::State};
+use unanimo_proto::v1::lock_holder::Holder;
+use unanimo_proto::v1::transaction_status::State;
+use unanimo_proto::v1::{self, member_status};
 
 use super::view::ClusterView;
 use super::{ClusterOperator, Operator, OperatorError};
@@ -354,6 +357,49 @@ pub(super) fn round_for_display(ms: u64) -> Duration {
     match ms {
         0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),
         _ => Duration::from_secs(ms / 1000),
+    }
+}
+
+impl ClusterOperator {
+    /// Aborts a transaction that waits for votes. Returns a report.
+    pub async fn abort(&self, transaction: TransactionId, reason: String) -> Result<String, OperatorError> {
+        let request = v1::AbortVotingRequest {
+            cluster: String::new(),
+            transaction: transaction.to_string(),
+            reason,
+        };
+        let reply = self.leader().await?.abort_voting(request).await?;
+        match Outcome::try_from(reply.outcome) {
+            Ok(Outcome(Decision::Commit)) => Err(OperatorError::Committed(transaction)),
+            Ok(Outcome(Decision::Abort(AbortReason::Requested))) => {
+                Ok(format!("transaction {transaction} is aborted\n"))
+            }
+            // The abort reason may be free text from a service, and may have several lines.
+            Ok(Outcome(Decision::Abort(why))) => Ok(format!(
+                "transaction {transaction} was already aborted: {}\n",
+                in_one_line(&why.to_string())
+            )),
+            Err(_) => Ok(format!("transaction {transaction} has ended\n")),
+        }
+    }
+
+    /// Marks a decision as applied at a participant whose data an operator has changed by hand, or ends the
+    /// delivery of an abort to a participant that is gone. Returns a report.
+    pub async fn settle(
+        &self,
+        transaction: TransactionId,
+        participant: String,
+        reason: String,
+    ) -> Result<String, OperatorError> {
+        let text = format!("transaction {transaction} no longer waits for {participant}\n");
+        let request = v1::SettleBranchRequest {
+            cluster: String::new(),
+            transaction: transaction.to_string(),
+            participant,
+            reason,
+        };
+        self.leader().await?.settle_branch(request).await?;
+        Ok(text)
     }
 }
 

@@ -3,13 +3,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
+use tonic::transport::Channel;
 use unanimo_proto::v1;
+use unanimo_transport::{BadAddress, Connector};
 
-use super::shared_channels::SharedChannels;
 use super::{Operator, OperatorError};
 
 /// Timeout of a status call. A paused process accepts connections and never answers.
@@ -231,6 +233,42 @@ fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
         name: status.cluster.clone(),
         identity: shown.map_or_else(String::new, |shown| shown.identity.clone()),
     })
+}
+
+/// A connector with one connection to each address, shared by concurrent calls. A load balancer's address
+/// leads to several nodes, so a second connection to it could reach a follower although the first one reached
+/// the leader.
+pub(super) struct SharedChannels {
+    connector: Arc<dyn Connector>,
+    channels: Mutex<BTreeMap<String, Channel>>,
+}
+
+impl SharedChannels {
+    pub(super) fn new(connector: Arc<dyn Connector>) -> Self {
+        Self {
+            connector,
+            channels: Mutex::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+impl Default for SharedChannels {
+    fn default() -> Self {
+        Self::new(unanimo_transport::TcpConnector::shared())
+    }
+}
+
+impl Connector for SharedChannels {
+    fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
+        }
+        let channel = self.connector.channel(address)?;
+        channels.insert(address.to_owned(), channel.clone());
+        Ok(channel)
+    }
 }
 
 #[cfg(test)]

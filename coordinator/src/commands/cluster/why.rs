@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use unanimo_core::TransactionId;
-use unanimo_proto::v1::{self, branch_status, member_status, transaction_status::State};
+use unanimo_proto::v1::transaction_status::State;
+use unanimo_proto::v1::{self, branch_status, member_status};
 
 use super::diagnosis::Diagnosis;
 use super::diagnosis::awaited_member::describe_holder;
@@ -15,7 +16,7 @@ use super::status::warn_of_gap;
 use super::transactions::{abort_reason, member_state, merge, object, round_for_display, state};
 use super::view::ClusterView;
 use super::{ClusterOperator, OperatorError};
-use crate::commands::counts::format_count;
+use crate::commands::text::format_count;
 
 /// Explains what a transaction waits for.
 pub struct Explanation {

@@ -18,7 +18,7 @@ use unanimo_proto::v1::{ResolveTransactionRequest, resolve_transaction_request};
 use unanimo_transport::Connector;
 
 use super::{ANY_NODE, ClusterOperator, Operator};
-use crate::commands::paths::expanded_path;
+use crate::commands::arguments::expanded_path;
 use crate::process::until_terminated;
 pub use error::BackupError;
 

@@ -1,9 +1,7 @@
 //! Operators' queries about transactions, and their commands for transactions, participants and certificates.
 
-mod ages;
-mod decided_transactions;
 mod known_transactions;
-mod lost_participants;
+mod participant_removal;
 mod resolve;
 mod revocation;
 mod transaction_commands;

@@ -12,11 +12,15 @@ mod proposer;
 mod recent_decisions;
 mod rules;
 pub(super) mod table;
-mod tasks;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{FutureExt as _, future};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use unanimo_core::coordinator::{Freshness, may_have_lost};
 use unanimo_core::table::Proposal;
 use unanimo_core::{ClusterId, ParticipantId, PromiseReports};
@@ -35,7 +39,6 @@ use lost_transactions::LostTransactions;
 use peer_nodes::PeerNodes;
 use recent_decisions::RecentDecisions;
 use table::{ProposalOutcome, ReplicatedTable};
-use tasks::DriverTasks;
 
 /// State shared by all tasks of the driver. Each part keeps its own data private.
 pub(super) struct DriverState {
@@ -116,5 +119,42 @@ impl DriverState {
         // Boxed, because the future of every submit would otherwise reserve memory for the barrier's future.
         Box::pin(self.table.barrier()).await?;
         Ok(Freshness::Confirmed)
+    }
+}
+
+/// Spawns tasks, and joins them at shutdown.
+#[derive(Default)]
+pub(super) struct DriverTasks {
+    tracker: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl DriverTasks {
+    pub(super) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send + 'static,
+    {
+        self.tracker.spawn(task)
+    }
+
+    /// Runs a future until [`cancel`](Self::cancel). None if it was cancelled.
+    pub(super) fn until_cancelled<F: Future>(
+        &self,
+        future: F,
+    ) -> impl Future<Output = Option<F::Output>> + use<F> {
+        self.stop.clone().run_until_cancelled_owned(future)
+    }
+
+    pub(super) fn cancel(&self) {
+        self.stop.cancel();
+    }
+
+    /// Waits until all tasks have ended, for `limit` at most.
+    pub(super) async fn wait(&self, limit: Duration) {
+        self.tracker.close();
+        if timeout(limit, self.tracker.wait()).await.is_err() {
+            tracing::warn!("shutdown timeout: transaction tasks are still running");
+        }
     }
 }

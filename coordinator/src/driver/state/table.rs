@@ -7,8 +7,8 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
 use unanimo_core::{Members, ParticipantId, TransactionId};
 
+use super::DriverTasks;
 use super::proposer::Proposer;
-use super::tasks::DriverTasks;
 use crate::driver::DriverError;
 use crate::raft::Replica;
 

@@ -6,8 +6,7 @@ use unanimo_core::coordinator::may_have_lost;
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, Timestamp, Transaction, TransactionEffect, TransactionId};
 
-use super::new_transaction::NewTransaction;
-use super::task::TransactionTask;
+use super::task::{NewTransaction, TransactionTask};
 use crate::driver::DriverError;
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::{ActiveTransaction, ActiveTransactions};

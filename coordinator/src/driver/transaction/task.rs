@@ -13,12 +13,11 @@ use tokio::time::{Instant, sleep_until};
 use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::{Command, Proposal};
 use unanimo_core::{
-    AbortReason, Decision, ParticipantId, RequestHash, Timestamp, Transaction, TransactionEffect,
+    AbortReason, Decision, Members, ParticipantId, RequestHash, Timestamp, Transaction, TransactionEffect,
     TransactionId, TransactionInput, TransactionPhase,
 };
 use unanimo_trace::{Span, SpanKind};
 
-use super::new_transaction::NewTransaction;
 use crate::driver::DriverError;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
 use crate::driver::state::DriverState;
@@ -436,4 +435,16 @@ impl Drop for TransactionTask {
         self.shared.leader.running().remove(self.transaction.id());
         self.answer(TransactionResult::Lost);
     }
+}
+
+/// A transaction to be started.
+pub(crate) struct NewTransaction {
+    pub(crate) transaction: TransactionId,
+    pub(crate) members: Members,
+    pub(crate) request_hash: RequestHash,
+    pub(crate) operation_bytes: usize,
+    pub(crate) voting_timeout: Duration,
+    pub(crate) answer_when: AnswerWhen,
+    /// None if the slot has yet to be reserved.
+    pub(crate) slot: Option<InFlightSlot>,
 }

@@ -5,14 +5,17 @@
 //! end the process, which may run several nodes in simulations and tests.
 
 use std::future::Future;
+use std::io;
 use std::time::Duration;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use unanimo_journal::DiskExecutor;
+
+use crate::raft::failure::NodeFailure;
 
 #[cfg(feature = "simulation")]
 use super::seeded_random as random;
-use crate::raft::failure::NodeFailure;
 
 tokio::task_local! {
     /// The node that the current task belongs to. Tasks that it spawns inherit it.
@@ -100,5 +103,16 @@ impl AsyncRuntime for RaftRuntime {
         F: Future<Output = T>,
     {
         self.0.block_on(future)
+    }
+}
+
+/// Runs blocking work on tokio's blocking pool or, in simulations, inside the calling task.
+pub(in crate::raft) async fn run_blocking<T: Send + 'static>(
+    background: DiskExecutor,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    match background {
+        DiskExecutor::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
+        DiskExecutor::Tasks | DiskExecutor::SlowTasks(_) => Ok(work()),
     }
 }

@@ -1,12 +1,14 @@
-//! openraft's type parameters. A term has at most one leader, so log ids need no leader id.
+//! openraft's type parameters, and its types with them filled in. A term has at most one leader, so log ids
+//! need no leader id.
 
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::alias;
+use openraft::{ServerState, alias};
 use unanimo_core::table::CommandResult;
 
 use super::runtime::RaftRuntime;
+use crate::raft::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// openraft's type parameters.
@@ -41,3 +43,11 @@ pub(crate) type Payload = openraft::EntryPayload<Commands, u64, openraft::BasicN
 pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+
+pub(in crate::raft) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(in crate::raft) type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// Whether openraft counts this node as the leader.
+pub(in crate::raft) fn leads(metrics: &Metrics) -> bool {
+    metrics.state == ServerState::Leader
+}

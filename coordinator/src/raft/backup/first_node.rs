@@ -12,7 +12,7 @@ use unanimo_journal::{Disk, DiskExecutor, DiskFile, Options as JournalOptions, R
 use unanimo_proto::storage::{decode_horizon, encode_horizon};
 
 use crate::raft::adapter::type_config::{Membership, StoredMembership, Vote};
-use crate::raft::log::identity::LogIdentity;
+use crate::raft::log::record::LogIdentity;
 use crate::raft::log::store::LogStore;
 use crate::raft::snapshot::file::SnapshotReader;
 use crate::raft::snapshot::store::SnapshotStore;

@@ -9,10 +9,11 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use unanimo_core::table::Command;
 use unanimo_journal::DiskExecutor;
 
+use crate::raft::adapter::runtime::run_blocking;
 use crate::raft::adapter::type_config::LogId;
 use crate::raft::snapshot::store::SnapshotFile;
 use crate::raft::snapshot::stream::read_piece;
-use crate::raft::{ProposeError, Replica, blocking};
+use crate::raft::{ProposeError, Replica};
 
 /// Timeout for openraft's metrics to reach the table's applied position.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,7 +64,7 @@ async fn next_piece(
     background: DiskExecutor,
 ) -> io::Result<Option<(Vec<u8>, (Arc<SnapshotFile>, u64))>> {
     let reading = Arc::clone(&snapshot);
-    let data = blocking::run(background, move || read_piece(&reading, offset)).await??;
+    let data = run_blocking(background, move || read_piece(&reading, offset)).await??;
     let next = offset + data.len() as u64;
     Ok((!data.is_empty()).then_some((data, (snapshot, next))))
 }

@@ -14,7 +14,7 @@ use unanimo_table::Table;
 
 use crate::raft::adapter::type_config::{Commands, Entry};
 use crate::raft::failure::NodeFailure;
-use crate::raft::log::identity::LogIdentity;
+use crate::raft::log::record::LogIdentity;
 use crate::raft::log::store::LogStore;
 use crate::raft::snapshot::store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;

@@ -9,15 +9,14 @@ use bytes::Bytes;
 use prost::Message as _;
 use unanimo_journal::Sequence;
 use unanimo_proto::internal as wire;
-use wire::raft_record::{Identity, Purge, Record as Kind, Truncation};
 
-use super::identity::LogIdentity;
-use super::record::encode;
+use super::record::{LogIdentity, encode};
 use crate::raft::adapter::convert::{
     entry_from_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
 use crate::raft::adapter::type_config::{Entry, LogId, Vote};
 use crate::raft::error::StartError;
+use wire::raft_record::{Identity, Purge, Record as Kind, Truncation};
 
 #[derive(Clone, Copy, Debug)]
 struct Slot {

@@ -25,10 +25,9 @@ use unanimo_journal::{
     AppendError, Disk, Journal, JournalFailure, OpenError, Options, ReadError, Sequence, Writer,
 };
 
-use super::identity::LogIdentity;
 use super::index::{EntrySource, LogIndex};
-use super::purged_marker;
-use super::record::{Record, decode_entry};
+use super::purge;
+use super::record::{LogIdentity, Record, decode_entry};
 use crate::raft::adapter::type_config::{Entry, LogId, TypeConfig, Vote};
 use crate::raft::entry_size::MAX_APPEND_BYTES;
 use crate::raft::error::StartError;
@@ -267,7 +266,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             && entries.first().is_none_or(|first| first.log_id.index != start)
             && let Some(upto) = self.lock().purged.filter(|upto| upto.index >= start)
         {
-            return Ok(vec![purged_marker::marker(start, &upto)]);
+            return Ok(vec![purge::marker(start, &upto)]);
         }
         Ok(entries)
     }

@@ -19,8 +19,7 @@ use super::error::MembershipError;
 use super::member_state::MemberState;
 use super::quorum;
 use super::transfer::{MAX_LAG, lag};
-use crate::raft::adapter::type_config::TypeConfig;
-use crate::raft::handle::{Metrics, leads};
+use crate::raft::adapter::type_config::{Metrics, TypeConfig, leads};
 use crate::raft::replica::Replica;
 use crate::raft::types::NodeId;
 

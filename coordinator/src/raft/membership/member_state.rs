@@ -3,7 +3,7 @@
 use openraft::{EntryPayload, LogIdOptionExt as _, RaftLogReader as _};
 
 use super::error::MembershipError;
-use crate::raft::handle::{Metrics, leads};
+use crate::raft::adapter::type_config::{Metrics, leads};
 use crate::raft::replica::Replica;
 use crate::raft::types::NodeId;
 

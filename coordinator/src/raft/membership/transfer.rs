@@ -10,7 +10,7 @@ use openraft::{LogIdOptionExt as _, RaftNetworkFactory as _, RaftNetworkV2 as _}
 use tokio::time::{Instant, timeout_at};
 
 use super::error::MembershipError;
-use crate::raft::handle::Metrics;
+use crate::raft::adapter::type_config::Metrics;
 use crate::raft::replica::Replica;
 use crate::raft::types::NodeId;
 

@@ -13,27 +13,27 @@
 use std::cmp::Reverse;
 use std::error::Error;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
+use tokio::sync::Notify;
 use tokio::time::error::Elapsed;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::{ClusterId, causes};
-use unanimo_proto::v1::{GetStatusReply, GetStatusRequest, admin_client::AdminClient};
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::{GetStatusReply, GetStatusRequest};
 use unanimo_transport::Connector;
 
 use super::addresses::Addresses;
-use super::leader_contact::LeaderContact;
-use crate::raft::adapter::type_config::Vote;
-use crate::raft::handle::Raft;
+use crate::raft::adapter::type_config::{Raft, Vote};
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of probes. A dying process may close its listener after its connections, so a single probe
@@ -283,6 +283,34 @@ pub(crate) fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
     causes(error)
         .filter_map(|cause| cause.downcast_ref::<io::Error>())
         .any(|cause| cause.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// The last contact with the leader: when its last message arrived, and when one of its streams broke.
+#[derive(Default)]
+pub(in crate::raft) struct LeaderContact {
+    last_message: Mutex<Option<Instant>>,
+    stream_broke: Notify,
+}
+
+impl LeaderContact {
+    pub(super) fn note_message(&self) {
+        *self.last_message.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Whether a leader has sent a message within `time`.
+    pub(in crate::raft) fn within(&self, time: Duration) -> bool {
+        let last = *self.last_message.lock().unwrap_or_else(PoisonError::into_inner);
+        last.is_some_and(|last| last.elapsed() <= time)
+    }
+
+    /// To be called when a stream of requests breaks, as it does when the leader's process dies.
+    pub(super) fn note_broken_stream(&self) {
+        self.stream_broke.notify_one();
+    }
+
+    pub(super) async fn until_stream_breaks(&self) {
+        self.stream_broke.notified().await;
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ pub(super) mod append_batcher;
 mod append_stream;
 mod client;
 mod connection_pool;
-pub(super) mod leader_contact;
 pub(super) mod leader_watch;
 pub(super) mod outbound;
 pub(super) mod peer;

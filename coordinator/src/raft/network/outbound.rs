@@ -21,7 +21,7 @@ use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
 use super::reachability::{RaftCalls, Reachability};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
-use crate::raft::log::purged_marker;
+use crate::raft::log::purge;
 use crate::raft::log::store::LogStore;
 use crate::raft::snapshot::transfers::SnapshotTransfers;
 use crate::raft::state_machine::StateMachine;
@@ -103,7 +103,7 @@ impl Network {
     }
 
     pub(super) fn check_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
-        if request.entries.first().is_some_and(purged_marker::is_marker) {
+        if request.entries.first().is_some_and(purge::is_marker) {
             return Err("the follower lacks purged entries and needs a snapshot".to_owned());
         }
         self.check_vote(&request.vote)

@@ -12,7 +12,7 @@ use tonic::Status;
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::{ErrorReason, refusal};
 
-use crate::raft::blocking;
+use crate::raft::adapter::runtime::run_blocking;
 use crate::raft::failure::NodeFailure;
 
 /// Writes the marker durably.
@@ -83,7 +83,7 @@ impl RejoinGuard {
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         let Some(write) = write else { return };
-        let written = blocking::run(self.background, write).await;
+        let written = run_blocking(self.background, write).await;
         if let Err(error) = written.and_then(|written| written) {
             // R10. The node stays without a marker, so it sends no vote or acknowledgement.
             self.failure

@@ -18,22 +18,20 @@ use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::ClusterId;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::identity::check_identity;
-use unanimo_proto::internal as wire;
-use unanimo_proto::{ErrorReason, MalformedMessage, check_cluster, refusal};
-use wire::raft_server::Raft;
-use wire::snapshot_piece::{Header, Piece};
+use unanimo_proto::{ErrorReason, MalformedMessage, check_cluster, internal as wire, refusal};
 
-use super::leader_contact::LeaderContact;
+use super::leader_watch::LeaderContact;
 use super::rejoin_guard::RejoinGuard;
 use super::snapshot_intake::SnapshotIntake;
 use super::stale_copy::Listing;
 use crate::raft::adapter::convert::{append, election, required_vote, snapshot_meta_from_wire, vote_to_wire};
-use crate::raft::adapter::type_config::{SnapshotMeta, TypeConfig, Vote};
-use crate::raft::handle;
-use crate::raft::lag::LagMeter;
+use crate::raft::adapter::type_config::{Raft as RaftHandle, SnapshotMeta, TypeConfig, Vote};
 use crate::raft::snapshot::store::Snapshot;
 use crate::raft::state_machine::StateMachine;
+use crate::raft::status::LagMeter;
 use crate::raft::types::{NodeId, ReplicaOptions};
+use wire::raft_server::Raft;
+use wire::snapshot_piece::{Header, Piece};
 
 type RaftState = openraft::RaftState<TypeConfig>;
 
@@ -44,7 +42,7 @@ pub(crate) struct RaftService {
     node: NodeId,
     /// The address at which other nodes reach this one.
     address: String,
-    raft: handle::Raft,
+    raft: RaftHandle,
     /// The source of the cluster's identity.
     machine: StateMachine,
     snapshots: SnapshotIntake,
@@ -62,7 +60,7 @@ type StreamRefusal = Arc<Mutex<Option<Status>>>;
 impl RaftService {
     pub(in crate::raft) fn new(
         options: &ReplicaOptions,
-        (raft, machine): (handle::Raft, StateMachine),
+        (raft, machine): (RaftHandle, StateMachine),
         snapshots: SnapshotIntake,
         rejoin_guard: Arc<RejoinGuard>,
         leader_contact: Arc<LeaderContact>,

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Status, Streaming};
 use unanimo_journal::DiskExecutor;
-use unanimo_proto::internal as wire;
-use unanimo_proto::{ErrorReason, MalformedMessage, refusal};
-use wire::snapshot_piece::Piece;
+use unanimo_proto::{ErrorReason, MalformedMessage, internal as wire, refusal};
 
+use crate::raft::adapter::runtime::run_blocking;
 use crate::raft::adapter::type_config::SnapshotMeta;
-use crate::raft::blocking;
 use crate::raft::failure::NodeFailure;
 use crate::raft::snapshot::store::{SnapshotFile, SnapshotStore};
+use wire::snapshot_piece::Piece;
 
 #[derive(Clone)]
 pub(in crate::raft) struct SnapshotIntake {
@@ -76,7 +75,7 @@ impl SnapshotIntake {
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, Status> {
-        let done = blocking::run(self.background, work).await;
+        let done = run_blocking(self.background, work).await;
         // The operation did not run, because the process is ending.
         let done = done.map_err(|error| refusal(ErrorReason::ShuttingDown, error.to_string()))?;
         done.map_err(|error| {

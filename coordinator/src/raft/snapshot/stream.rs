@@ -8,12 +8,12 @@ use futures::stream::{Stream, unfold};
 use unanimo_core::ClusterId;
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::internal as wire;
-use wire::snapshot_piece::{Header, Piece};
 
 use super::store::{Snapshot, SnapshotFile};
 use crate::raft::adapter::convert::{snapshot_meta_to_wire, vote_to_wire};
+use crate::raft::adapter::runtime::run_blocking;
 use crate::raft::adapter::type_config::Vote;
-use crate::raft::blocking;
+use wire::snapshot_piece::{Header, Piece};
 
 const PIECE_BYTES: u64 = 1024 * 1024;
 
@@ -52,7 +52,7 @@ async fn next(mut sending: Progress) -> Option<(wire::SnapshotPiece, Progress)> 
         return Some((wire::SnapshotPiece { piece }, sending));
     }
     let (snapshot, offset) = (Arc::clone(&sending.snapshot), sending.offset);
-    let read = blocking::run(sending.background, move || read_piece(&snapshot, offset)).await;
+    let read = run_blocking(sending.background, move || read_piece(&snapshot, offset)).await;
     match read.and_then(|read| read) {
         Ok(data) if data.is_empty() => None,
         Ok(data) => {

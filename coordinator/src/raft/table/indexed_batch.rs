@@ -19,12 +19,11 @@ use unanimo_proto::storage::{
 };
 use unanimo_table::{Batch, Table};
 
+use super::caches::{OperatorLists, RegistrationCache};
 use super::layout::{
     self, HORIZON, KEY_BYTES, ReadTableError, SMALL_BYTES, audit_key, binding_key, put_binding, put_record,
     record_key, registration_bytes, registration_key, remove_binding, revoked_key, unended_key,
 };
-use super::operator_lists::OperatorLists;
-use super::registration_cache::RegistrationCache;
 
 pub(in crate::raft) struct IndexedBatch<'a> {
     table: &'a dyn Table,

@@ -2,10 +2,8 @@
 //! applied.
 
 pub(super) mod applied_state;
-pub(super) mod decision_pages;
+pub(super) mod caches;
 pub(super) mod expiry;
 pub(super) mod indexed_batch;
 pub(super) mod layout;
-pub(super) mod operator_lists;
 pub(super) mod read_view;
-pub(super) mod registration_cache;

@@ -19,7 +19,7 @@ use unanimo_table::{MemoryTable, Table};
 use crate::raft::NodeId;
 use crate::raft::adapter::type_config::{Commands, Entry, LogId, TypeConfig};
 use crate::raft::failure::NodeFailure;
-use crate::raft::log::identity::LogIdentity;
+use crate::raft::log::record::LogIdentity;
 use crate::raft::snapshot::store::SnapshotStore;
 use crate::raft::state_machine::StateMachine;
 

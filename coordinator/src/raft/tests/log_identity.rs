@@ -8,7 +8,7 @@ use unanimo_journal::{DiskExecutor, RunningWriter, SimulatedDisk};
 
 use super::fixture::{decide, entry, flush_callback, identity, log_id, small_journal};
 use crate::raft::adapter::type_config::Vote;
-use crate::raft::log::identity::LogIdentity;
+use crate::raft::log::record::LogIdentity;
 use crate::raft::log::store::LogStore;
 use crate::raft::{NodeId, StartError};
 

@@ -19,7 +19,7 @@ use crate::driver::{Driver, Failure, HealthReport};
 use crate::process::DiskSpaceReader;
 use crate::raft::{NodeStatus, Replica, Role};
 use crate::service::GrpcResult;
-use crate::version::{COMMIT, VERSION};
+use crate::{COMMIT, VERSION};
 
 /// Maximum participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4
 /// MiB that a message may have.

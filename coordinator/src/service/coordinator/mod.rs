@@ -1,37 +1,40 @@
 //! The public service for initiators and participants: parses calls, passes them to the driver, and forwards
 //! leader-only calls to the leader.
 
-mod counting;
 mod inquiries;
 
 use std::ops::Deref;
 use std::sync::Arc;
 
-use futures::StreamExt as _;
+use futures::{StreamExt as _, TryFutureExt as _};
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status, Streaming};
-use unanimo_core::access;
 use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::Level;
-use unanimo_core::{Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId};
+use unanimo_core::{
+    Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId, access,
+};
 use unanimo_proto::identity::check_pinned;
-use unanimo_proto::v1::{self, coordinator_server::Coordinator};
+use unanimo_proto::v1::coordinator_server::Coordinator;
+use unanimo_proto::v1::inquiry_answer::Answer;
 use unanimo_proto::{
     ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
-    operation_branches, receipts_from_wire, refusal, transaction_from_wire, version_in, whole_milliseconds,
+    operation_branches, reason_of, receipts_from_wire, refusal, transaction_from_wire, v1, version_in,
+    whole_milliseconds,
 };
+use unanimo_trace::{Span, TraceContext};
 use unanimo_transport::Deadline;
 use unanimo_transport::exchange::{Answers, Initiators, answer_initiators};
 
 use super::access::{check_participants, client, holder};
-use super::origin::{origin, set_origin};
+use super::caller::{FORWARDED, origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
 use crate::config::Config;
 use crate::driver::{Driver, DriverError, Timing};
 use crate::ids::IdSource;
-use crate::metrics::Call;
-use counting::{count_answers, counted, is_forwarded};
+use crate::metrics::{self, Call, InquiryResult};
 
 /// Serves `unanimo.v1.Coordinator`. Cheap to clone.
 #[derive(Clone)]
@@ -358,5 +361,44 @@ impl Coordinator for CoordinatorService {
         };
         let answers = answer_initiators(self, request, self.stopping.clone().cancelled_owned());
         Ok(answers.map(|answers| answers.map(name_leader).boxed()))
+    }
+}
+
+fn is_forwarded(metadata: &MetadataMap) -> bool {
+    metadata.contains_key(FORWARDED)
+}
+
+/// Answers a call in the trace of its caller, and counts the refusal if there is one. Refusals count at the
+/// node that the caller reached, not at the leader that gets the forwarded call. Not `async`, because the
+/// future would then hold the request twice.
+fn counted<Q, A, F>(
+    call: Call,
+    request: Request<Q>,
+    answer: impl FnOnce(Request<Q>) -> F,
+) -> impl Future<Output = GrpcResult<A>>
+where
+    F: Future<Output = GrpcResult<A>>,
+{
+    let is_forwarded = is_forwarded(request.metadata());
+    let caller = Span::remote(TraceContext::from_headers(request.metadata().as_ref()));
+    caller.scope(answer(request)).inspect_err(move |error| {
+        if !is_forwarded {
+            metrics::count_refusal(call, reason_of(error));
+        }
+    })
+}
+
+/// Counts the answers of a call with inquiries. Refused inquiries also count as refusals.
+fn count_answers(answers: &[v1::InquiryAnswer]) {
+    metrics::count_inquiries(answers.iter().map(|answer| match answer.answer {
+        Some(Answer::Committed(_)) => InquiryResult::Committed,
+        Some(Answer::Aborted(_)) => InquiryResult::Aborted,
+        Some(Answer::Refused(_)) => InquiryResult::Refused,
+        Some(Answer::Undecided(_)) | None => InquiryResult::Undecided,
+    }));
+    for answer in answers {
+        if let Some(Answer::Refused(refused)) = &answer.answer {
+            metrics::count_refusal(Call::Inquire, ErrorReason::parse(&refused.reason));
+        }
     }
 }

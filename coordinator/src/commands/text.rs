@@ -1,12 +1,15 @@
-//! The text of `unanimo status --node`. Scripts parse it, so lines and words must not change.
+//! The text of `unanimo status --node` and `unanimo audit`, and the phrases that other commands share with
+//! them. Scripts parse the text, so lines and words must not change.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use serde_json::json;
+use unanimo_core::Timestamp;
 use unanimo_core::table::Level;
-use unanimo_proto::v1::{self, get_status_reply::Role, participant_status::Health};
-
-use super::counts::format_count;
+use unanimo_proto::v1;
+use unanimo_proto::v1::get_status_reply::Role;
+use unanimo_proto::v1::participant_status::Health;
 
 /// Protections, each with the lowest level that provides it.
 const PROTECTIONS: &[(Level, &str)] = &[
@@ -204,6 +207,50 @@ pub(super) fn describe_settings(text: &mut String, status: &v1::GetStatusReply) 
     let _ = writeln!(text, "remembers    {} s{differs}", window / 1000);
 }
 
+/// A count with its noun, such as `1 entry` or `2 entries`.
+pub(super) fn format_count(count: u64, one: &str, many: &str) -> String {
+    let noun = if count == 1 { one } else { many };
+    format!("{count} {noun}")
+}
+
+/// How many of all nodes or voters answer, such as `2 of 3 nodes answer`.
+pub(super) fn answering(answering: usize, all: usize, noun: &str) -> String {
+    let plural = if all == 1 { "" } else { "s" };
+    let verb = if answering == 1 { "answers" } else { "answer" };
+    format!("{answering} of {all} {noun}{plural} {verb}")
+}
+
+/// A line of `unanimo audit`.
+pub(super) fn audit_line(entry: &v1::AuditEntry) -> String {
+    let v1::AuditEntry {
+        caller,
+        node,
+        command,
+        failure,
+        ..
+    } = entry;
+    let time = Timestamp::from_unix_ms(entry.time_unix_ms).date();
+    let result = match failure {
+        None => "done".to_owned(),
+        Some(failure) => format!("failed: {failure}"),
+    };
+    format!("{time}  {caller} at node {node}  {command}  {result}\n")
+}
+
+/// A line of `unanimo audit --json`.
+pub(super) fn audit_json(entry: &v1::AuditEntry) -> String {
+    let result = if entry.failure.is_none() { "done" } else { "failed" };
+    let object = json!({
+        "time_unix_ms": entry.time_unix_ms,
+        "caller": entry.caller,
+        "node": entry.node,
+        "command": entry.command,
+        "result": result,
+        "error": entry.failure,
+    });
+    format!("{object}\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -231,5 +278,20 @@ mod tests {
             ..Default::default()
         });
         assert!(text.contains("remembers    60 s"), "{text}");
+    }
+
+    #[test]
+    fn one_is_singular() {
+        for (count, text) in [(0, "0 entries"), (1, "1 entry"), (2, "2 entries")] {
+            assert_eq!(format_count(count, "entry", "entries"), text);
+        }
+        for (answers, all, text) in [
+            (0, 3, "0 of 3 nodes answer"),
+            (1, 1, "1 of 1 node answers"),
+            (1, 3, "1 of 3 nodes answers"),
+            (3, 3, "3 of 3 nodes answer"),
+        ] {
+            assert_eq!(answering(answers, all, "node"), text);
+        }
     }
 }

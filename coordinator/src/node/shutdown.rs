@@ -1,13 +1,24 @@
-//! Hands leadership to another node before this one stops, so that callers need not wait for an election.
+//! Shuts a node down. A leader first hands its leadership to another node, so that callers need not wait for
+//! an election.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
+use super::RunError;
 use crate::driver::Driver;
 use crate::raft::{MembershipError, NodeId, Replica};
+use crate::readiness::Readiness;
 
+/// How long a stopping node waits for its tasks and for open connections.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The stop timeout of a node that has failed. Short, because its answers would be unreliable, and clients
+/// find the next leader sooner once their connection is closed.
+const FAILED_STOP_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a stopping leader waits for transactions that are voting. It accepts no new transactions
 /// meanwhile, so the wait is short: a hung participant must not delay clients longer than a leader crash
 /// would. Most transactions have their votes within milliseconds.
@@ -15,9 +26,43 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for this node's driver to notice that the successor leads.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The running parts of a node.
+pub(super) struct Node {
+    pub(super) replica: Replica,
+    pub(super) driver: Driver,
+    pub(super) readiness: Readiness,
+    pub(super) server: JoinHandle<Result<(), tonic::transport::Error>>,
+    /// Stops the server.
+    pub(super) stopping: CancellationToken,
+    pub(super) background: [AbortOnDropHandle<()>; 2],
+}
+
+impl Node {
+    /// Shuts the node down. `result` is the reason; only a node that has not failed hands over its
+    /// leadership.
+    pub(super) async fn stop(self, result: Result<(), RunError>) -> Result<(), RunError> {
+        self.readiness.stop();
+        let limit = if result.is_ok() {
+            hand_over(&self.replica, &self.driver).await;
+            STOP_TIMEOUT
+        } else {
+            FAILED_STOP_TIMEOUT
+        };
+        self.stopping.cancel();
+        drop(self.background);
+        self.driver.stop(limit).await;
+        self.replica.shutdown().await;
+        // Waits with a timeout, so that open connections cannot keep the process alive.
+        match timeout(limit, self.server).await {
+            Ok(Ok(served)) => result.and(served.map_err(RunError::from)),
+            Ok(Err(_)) | Err(_) => result,
+        }
+    }
+}
+
 /// Waits for transactions that are voting, because the next leader could only answer that their outcome is
 /// unknown. Then transfers the leadership, if this node has it.
-pub(super) async fn hand_over(replica: &Replica, driver: &Driver) {
+async fn hand_over(replica: &Replica, driver: &Driver) {
     driver.drain(DRAIN_TIMEOUT).await;
     if !driver.is_ready() {
         return;

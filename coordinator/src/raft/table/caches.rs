@@ -1,14 +1,18 @@
-//! Read-through cache of the participants' registrations.
+//! The parts of the table that are also kept in memory.
 //!
 //! Every message to a participant needs its registration, and every decision needs the registrations of its
-//! members. Once a change has been acknowledged to its proposer, the cache never returns the earlier value.
-//! It has at most one entry for each participant.
+//! members. [`RegistrationCache`] is a read-through cache with at most one entry for each participant. Once a
+//! change has been acknowledged to its proposer, the cache never returns the earlier value.
+//!
+//! Some commands of operators read whole lists when they are applied. Scanning the table for them would wait
+//! for a write-back of the memtable, and delay every decision. So [`OperatorLists`] has these lists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use unanimo_core::ParticipantId;
-use unanimo_core::table::RegistryEntry;
+use unanimo_core::access::SerialNumber;
+use unanimo_core::table::{AuditEntry, AuditId, CommandOutcome, RegistryEntry, Revocation};
 use unanimo_table::Table;
 
 use super::layout::{self, ReadTableError};
@@ -78,6 +82,38 @@ impl RegistrationCache {
 
     fn write(&self) -> RwLockWriteGuard<'_, CachedRegistrations> {
         self.cached.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The revoked certificates and the ids of the audit trail. Clones are cheap (copy-on-write).
+#[derive(Clone)]
+pub(in crate::raft) struct OperatorLists {
+    pub(super) revoked: Arc<BTreeMap<SerialNumber, Revocation>>,
+    pub(super) audited: Arc<BTreeSet<AuditId>>,
+}
+
+impl OperatorLists {
+    /// Reads the lists from the table, at the start and after a snapshot has replaced it.
+    pub(in crate::raft) fn read(table: &dyn Table) -> Result<Self, ReadTableError> {
+        let trail = layout::audit_trail(table)?;
+        Ok(Self {
+            revoked: Arc::new(layout::revoked(table)?),
+            audited: Arc::new(trail.iter().map(AuditEntry::id).collect()),
+        })
+    }
+
+    pub(in crate::raft) fn revoked(&self) -> BTreeMap<SerialNumber, Revocation> {
+        (*self.revoked).clone()
+    }
+
+    pub(in crate::raft) fn is_revoked(&self, serial: &str) -> bool {
+        self.revoked.contains_key(serial)
+    }
+
+    /// The ids of the audit entries with this outcome.
+    pub(in crate::raft) fn audited(&self, outcome: CommandOutcome) -> BTreeSet<AuditId> {
+        let entries = self.audited.iter().filter(|id| id.outcome == outcome);
+        entries.copied().collect()
     }
 }
 

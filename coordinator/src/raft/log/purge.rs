@@ -6,9 +6,10 @@
 //!
 //! Left out: openraft postpones a purge, without a limit, while a replication stream needs its entries.
 
+use openraft::EntryPayload;
 use tokio::sync::watch;
 
-use crate::raft::handle::{Metrics, Raft};
+use crate::raft::adapter::type_config::{Entry, LogId, Membership, Metrics, Raft};
 
 /// Runs until openraft stops. `snapshot` is the last log index of the newest snapshot, and `pinned` those of
 /// the [transfers](crate::raft::snapshot::transfers).
@@ -42,4 +43,24 @@ pub(in crate::raft) async fn run(
             purged = up_to;
         }
     }
+}
+
+/// The placeholder that a replication task gets when it reads from `start`, in a log that is purged up to
+/// `purged`.
+///
+/// openraft may purge entries that a follower lacks, intending to send it a snapshot, while the replication
+/// task still reads them. No ordinary result of that read works. An empty result makes openraft send a
+/// heartbeat and repeat the read indefinitely. A result with only later entries leaves a gap. An error stops
+/// the node. So the read returns an entry that no log contains. The [network](crate::raft::network::outbound)
+/// refuses to send it, and openraft then chooses again between entries and a snapshot.
+pub(in crate::raft) fn marker(start: u64, purged: &LogId) -> Entry {
+    let mut log_id = *purged;
+    log_id.index = start;
+    let payload = EntryPayload::Membership(Membership::default());
+    Entry { log_id, payload }
+}
+
+/// Recognises the marker by its membership without voters, which no real entry has.
+pub(in crate::raft) fn is_marker(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Membership(membership) if membership.voter_ids().next().is_none())
 }

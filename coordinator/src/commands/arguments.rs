@@ -1,7 +1,11 @@
-//! Durations on the command line, such as `200ms`, `5s` or `1m`.
+//! Parsers for the arguments of commands: durations such as `200ms`, `5s` or `1m`, and paths.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::time::Duration;
+
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use unanimo_core::check_expanded;
 
 /// Each unit and its length in milliseconds.
 const UNITS: [(&str, u64); 5] = [
@@ -47,6 +51,12 @@ fn in_units(duration: Duration) -> String {
         Some((name, unit_ms)) => format!("{}{name}", ms / unit_ms),
         None => "0s".to_owned(),
     }
+}
+
+/// Parses a path that a command creates. A shell does not expand `--folder=~/certificates`, nor a path in
+/// quotes.
+pub(super) fn expanded_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| check_expanded(&path).map(|()| path))
 }
 
 #[cfg(test)]
