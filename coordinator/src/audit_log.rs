@@ -2,6 +2,8 @@
 //!
 //! Each node logs each audit entry that it applies. After a crash it applies the latest entries again, which
 //! may repeat their lines. Entries that arrive in a snapshot are not logged.
+//!
+//! The path of this module is the target of these lines. Exports filter by it, so it must not change.
 
 use unanimo_core::table::AuditEntry;
 

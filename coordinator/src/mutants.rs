@@ -1,4 +1,5 @@
-//! Planted bugs: see `mutants` of `unanimo-core`.
+//! Selects a planted bug for this process. The fault tests plant bugs to show that they find them;
+//! `unanimo_core::mutants` lists the bugs.
 
 use unanimo_core::mutants::{CHOICE, MARKER, Mutant, plant};
 

@@ -1,4 +1,10 @@
-//! Operators' commands for running nodes and clusters, certificates, configurations and messages.
+//! What the `unanimo` program does besides running a node. This code runs on the operator's machine.
+//!
+//! [`operator`] calls the admin service of one node. [`cluster`] finds all nodes from the address of any one,
+//! and combines their answers, as for `status` and `why`. [`cert`], [`config`] and most of [`recovery`] work
+//! on local files, and need no running node.
+//!
+//! A command returns its output as text, and the program prints it.
 
 mod arguments;
 mod cert;

@@ -1,14 +1,45 @@
-//! The driver: runs transactions on the leader, from the request to the last acknowledgement.
+//! The driver runs transactions on the leader, from the request to the last acknowledgement.
 //!
-//! The protocol itself is [`unanimo_core::Transaction`]; the driver executes its effects. [`requests`]
-//! answers clients and in-doubt participants; one task runs one transaction ([`transaction`]);
-//! [`participant_calls`] calls the members; [`state`] has the parts that the tasks share, such as the
-//! proposer of Raft entries; [`operators`] serves operators; and [`takeover`] lets a new leader resume the
-//! work of the previous one.
+//! The rules of a transaction are a state machine without IO, [`unanimo_core::Transaction`]. It takes an
+//! input, such as a vote or a timer, and returns effects, such as "call this member" or "propose this
+//! decision". The driver supplies the inputs and executes the effects, in order. Every node has a [`Driver`],
+//! but only the leader's starts transactions; the others answer from their copy of the table.
 //!
-//! Nothing in memory is needed for safety. A leader may lose all of it at any time: decisions are in the
-//! table (R1, R2), prepared branches are in the participants' journals (R3), and missing votes are requested
-//! again (R6).
+//! # The life of a transaction
+//!
+//! 1. A request arrives in [`requests`]. If the table has its decision, that is the answer. If the
+//!    transaction is already running, the request joins it, so that a retry runs nothing twice (R12).
+//!    Otherwise the request takes a slot in [`transaction_usage`], or is refused as overload (R14).
+//! 2. A task of its own ([`transaction`]) asks all members for their votes, through [`participant_calls`]. It
+//!    repeats a failed call until the voting deadline, because an error is not a No.
+//! 3. The task proposes the decision. The proposer in [`state`] batches it with those of other transactions
+//!    into one Raft entry. The task then obeys what the table has recorded, which may be an earlier decision
+//!    than its own (R1).
+//! 4. The task delivers the decision to the members. The answer to a commit waits a short time until they
+//!    have applied it, so that the initiator can read what it has committed.
+//! 5. The task records the acknowledgements in the table, and ends. After the retention window, [`retention`]
+//!    drops the record (R7).
+//!
+//! # When the leader changes
+//!
+//! Nothing is written before the decision, and nothing in memory is needed for safety. A leader may lose all
+//! of it at any time: decisions are in the table (R1, R2), and prepared branches are in the participants'
+//! journals (R3).
+//!
+//! A new leader first waits until it has applied all earlier decisions ([`takeover`]). It then finds two
+//! kinds of unfinished work. Decisions that members have not acknowledged are in the table, and it delivers
+//! them again. Transactions that were still voting are not, but a member that has voted Yes is in doubt, and
+//! inquires. The leader then adopts the transaction and asks all members for their votes again (R6). So a
+//! fully prepared transaction commits, although the leader that began it has died.
+//!
+//! # The other requests
+//!
+//! [`registrations`] records where participants run, and [`successions`] holds back a second copy of one
+//! (R11). [`operators`], [`cluster_settings`] and [`backups`] execute the commands of operators, and
+//! [`audit`] records them.
+//!
+//! Left out: the driver neither checks callers nor forwards calls. It returns [`DriverError::NotLeader`], and
+//! [`service`](crate::service) does the rest.
 
 mod audit;
 mod backups;

@@ -1,4 +1,32 @@
 //! One coordinator node: starts its parts, runs until it is stopped or fails, and shuts them down.
+//!
+//! The other modules each do one job and are handed what they need. This one assembles them. Everything that
+//! touches the outside world comes in as [`Parts`]: [`run`] opens real disks and sockets, while a simulation
+//! passes its own to [`run_with`].
+//!
+//! # Starting
+//!
+//! The order matters:
+//!
+//! 1. The node binds its port and opens its data folder. A second process with the same address or folder
+//!    fails here. The [`http_port`] opens before the folder, so that probes get an answer during a long
+//!    recovery.
+//! 2. The [`Replica`] starts, and brings its table up to date from the snapshot and the log.
+//! 3. The [`Driver`] starts, and waits for this node to be elected. The [`observer`] keeps the gauges up to
+//!    date.
+//! 4. The [`server`] starts. A node without data already reports its status, because its peers need that to
+//!    form a cluster, but it refuses Raft's messages.
+//! 5. The [`Bootstrap`] forms or joins a cluster, unless the node is a member already.
+//!
+//! # Stopping
+//!
+//! A node runs until its caller stops it, its cluster refuses it, or it fails. A failure is a failed write or
+//! a panic in a task that the node needs. The node does not try to continue after one, because its memory may
+//! no longer match its disk (R10): [`run`] returns a [`RunError`], and the process has to exit.
+//!
+//! In every case the node first reports that it is not ready. A healthy leader then lets its transactions
+//! finish and hands its leadership to another node; a failed one stops at once. [`shutdown`] has the steps.
+//! None of them is needed for safety: killing the process only costs the cluster an election.
 
 mod error;
 mod http_port;

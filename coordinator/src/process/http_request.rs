@@ -1,4 +1,5 @@
-//! HTTP/1 without keep-alive and with a timeout, for metrics, probes and the page.
+//! HTTP/1 without keep-alive and with a timeout, shared by the port for metrics and probes and by `unanimo
+//! page`.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -122,7 +122,7 @@ impl DriverState {
     }
 }
 
-/// Spawns tasks, and joins them at shutdown.
+/// Spawns the tasks of the driver, and joins them when the node stops.
 #[derive(Default)]
 pub(super) struct DriverTasks {
     tracker: TaskTracker,

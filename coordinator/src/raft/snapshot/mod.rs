@@ -1,5 +1,9 @@
 //! Snapshots of the decision table: their file format, the folder that holds them, sending and installing
 //! them.
+//!
+//! A snapshot replaces the log entries before it. It is one [`mod@file`], which the [`store`] makes visible
+//! atomically. The leader [`stream`]s it to a follower that needs purged entries, and the follower
+//! [`install`]s it in place of its table.
 
 pub(super) mod file;
 pub(super) mod install;
