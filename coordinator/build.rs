@@ -2,8 +2,11 @@
 //!
 //! Sources, in order of precedence: the variable `UNANIMO_COMMIT`, for builds without a repository; cargo's
 //! record in a packaged crate; git. Without any of them the version has no commit.
+//!
+//! A release build always has the checked-out commit. A development build asks git again only when this
+//! crate's source changes, so that a commit alone recompiles nothing. It may therefore name an older commit.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 /// Length of an abbreviated hash.
@@ -11,7 +14,7 @@ const LENGTH: usize = 12;
 
 fn main() {
     println!("cargo:rerun-if-env-changed=UNANIMO_COMMIT");
-    println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=src");
     let commit = commit_from_environment()
         .or_else(commit_from_package)
         .or_else(commit_from_git)
@@ -46,39 +49,16 @@ fn commit_from_git() -> Option<String> {
     // Checks that git tracks this crate, because a copy of the source may lie inside an unrelated repository.
     git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     let commit = parse_hash(&git(&["rev-parse", "HEAD"])?)?;
-    for path in watched_paths() {
-        println!("cargo:rerun-if-changed={}", path.display());
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        // The reflog gets a line for each commit and each checkout. In a worktree these files are not in
+        // `.git`, so git is asked for their paths.
+        let paths = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
+        // cargo treats a missing path as always changed.
+        for path in paths.iter().flatten().filter(|path| Path::new(path).exists()) {
+            println!("cargo:rerun-if-changed={path}");
+        }
     }
     Some(commit)
-}
-
-/// The files whose change triggers another lookup of the commit.
-///
-/// A release build always reports the checked-out commit, at the cost of recompiling this crate and its
-/// dependents after each commit. Other builds look up the commit only when source code has changed, which
-/// causes that recompilation anyway.
-fn watched_paths() -> Vec<PathBuf> {
-    let release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
-    let paths = if release {
-        // Asks git for the paths, because in a worktree these files are not in `.git`. The reflog gets a line
-        // for each commit and each checkout.
-        let git_paths = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
-        git_paths.into_iter().flatten().map(PathBuf::from).collect()
-    } else {
-        [
-            "src",
-            "../core/src",
-            "../internal/journal/src",
-            "../proto/src",
-            "../internal/table/src",
-            "../internal/trace/src",
-            "../internal/transport/src",
-        ]
-        .map(PathBuf::from)
-        .to_vec()
-    };
-    // cargo treats a missing path as always changed.
-    paths.into_iter().filter(|path| Path::exists(path)).collect()
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
