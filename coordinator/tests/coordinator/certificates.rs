@@ -61,6 +61,12 @@ impl Folder {
         command.output().unwrap()
     }
 
+    /// Runs an OpenSSL command that has to succeed.
+    fn make_with_openssl(&self, arguments: &str) {
+        let output = self.openssl(arguments);
+        assert!(output.status.success(), "{output:?}");
+    }
+
     /// Whether OpenSSL accepts a certificate for this purpose.
     fn is_accepted(&self, name: &str, purpose: &str) -> bool {
         let verify = format!("verify -x509_strict -purpose {purpose} -CAfile {name}/ca.crt {name}/tls.crt");
@@ -498,15 +504,11 @@ fn the_page_about_security_shows_the_policy() {
 fn unsupported_keys_and_certificates_are_explained() {
     let folder = Folder::new();
     folder.make("init --cluster demo --nodes 1");
-    let openssl = |arguments: &str| {
-        let output = folder.openssl(arguments);
-        assert!(output.status.success(), "{output:?}");
-    };
     let problem = || match Credentials::open(folder.file("node-1")) {
         Ok(credentials) => credentials.refusal().unwrap(),
         Err(error) => error.to_string(),
     };
-    openssl("req -new -key node-1/tls.key -subj /CN=node -out request");
+    folder.make_with_openssl("req -new -key node-1/tls.key -subj /CN=node -out request");
     for (is_authority, digest, expected) in [
         ("FALSE", "sha512", "unsupported signature"),
         ("TRUE", "sha256", "CA:FALSE"),
@@ -515,7 +517,7 @@ fn unsupported_keys_and_certificates_are_explained() {
             format!("subjectAltName=URI:spiffe://demo/node/1\nbasicConstraints=CA:{is_authority}\n");
         fs::write(folder.file("extensions"), extensions).unwrap();
         let signer = "-CA authority/ca.crt -CAkey authority/ca.key -set_serial 1";
-        openssl(&format!(
+        folder.make_with_openssl(&format!(
             "x509 -req -in request {signer} -{digest} -extfile extensions -out node-1/tls.crt"
         ));
         assert!(problem().contains(expected), "{}", problem());
@@ -528,7 +530,7 @@ fn unsupported_keys_and_certificates_are_explained() {
         ),
         ("P-256 -aes256 -pass pass:secret", "it is encrypted"),
     ] {
-        openssl(&format!(
+        folder.make_with_openssl(&format!(
             "genpkey -out node-1/tls.key -algorithm EC -pkeyopt ec_paramgen_curve:{key}"
         ));
         assert!(problem().contains(expected), "{}", problem());
@@ -592,21 +594,17 @@ fn a_node_certificate_names_its_hosts_and_loopback() {
 fn config_check_explains_chains_that_peers_refuse() {
     let folder = Folder::new();
     folder.make("init --cluster demo --nodes 1");
-    let openssl = |arguments: &str| {
-        let output = folder.openssl(arguments);
-        assert!(output.status.success(), "{output:?}");
-    };
     let key = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256";
-    openssl(&format!(
+    folder.make_with_openssl(&format!(
         "req -x509 {key} -keyout root.key -out node-1/ca.crt -subj /CN=root"
     ));
-    openssl(&format!(
+    folder.make_with_openssl(&format!(
         "req -new {key} -keyout team.key -out team.request -subj /CN=team"
     ));
-    openssl("req -new -key node-1/tls.key -out node.request -subj /CN=node");
+    folder.make_with_openssl("req -new -key node-1/tls.key -out node.request -subj /CN=node");
     let issue = |name: &str, (issuer, key): (&str, &str), extensions: &str| {
         fs::write(folder.file("extensions"), extensions).unwrap();
-        openssl(&format!(
+        folder.make_with_openssl(&format!(
             "x509 -req -in {name}.request -CA {issuer} -CAkey {key} -set_serial 1 -extfile extensions -out {name}.crt"
         ));
         folder.read(&format!("{name}.crt"))
