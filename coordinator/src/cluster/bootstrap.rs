@@ -23,8 +23,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use unanimo_journal::Disk;
+use unanimo_trace::FailureLog;
 use unanimo_transport::Connector;
 
 use super::markers::{Marker, Markers};
@@ -118,7 +119,7 @@ impl Bootstrap {
     async fn find_cluster(&self) -> Result<(), BootstrapError> {
         let mut is_new = self.markers.has(Marker::Waiting)?;
         let mut peers = self.configured_peers()?;
-        let mut log_at = Instant::now();
+        let waiting_log = FailureLog::once_per(LOG_INTERVAL);
         loop {
             let replies: Vec<PeerReply> = join_all(peers.iter().map(|peer| self.poll(peer))).await;
             // Checks after the replies have arrived, because this node may have received a log meanwhile. A
@@ -139,14 +140,13 @@ impl Bootstrap {
                     return self.form_cluster().await;
                 }
             }
-            if Instant::now() >= log_at {
+            if waiting_log.admit().is_some() {
                 log_missing(&replies, &peers);
                 if self.join && replies.iter().all(|reply| matches!(reply, PeerReply::New { .. })) {
                     tracing::warn!(
                         "waiting to join: no peer belongs to a cluster; list the cluster's nodes in `peers`, or set `join = false` to form one"
                     );
                 }
-                log_at = Instant::now() + LOG_INTERVAL;
             }
             self.add_leader(&replies, &mut peers)?;
             sleep(POLL_INTERVAL).await;
