@@ -9,13 +9,13 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::net::TcpSocket;
+use unanimo_harness::{
+    Authority, HTTP2_PREFACE, Validity, eventually, is_closed_within, wait_until_blocking,
+};
 use unanimo_transport::raise_descriptor_limit;
 
-use crate::authority::{Authority, Validity};
-use crate::cluster::{TIMEOUT, eventually};
-use crate::idle_client::{HTTP2_PREFACE, is_closed_within};
+use crate::cluster::TIMEOUT;
 use crate::process::Node;
-use crate::until::until;
 
 const IDLE: usize = 10_000;
 /// Idle connections per source address. Kept low, because a node limits the connections from each address.
@@ -133,7 +133,7 @@ async fn idle_connections_use_little_memory_delay_no_calls_and_are_closed() {
     // Retried, because the node also closes a connection that answers a ping late, as may happen on a busy
     // machine.
     let accepted = thread::spawn(move || {
-        until("a connection in plain text that stays open", || {
+        wait_until_blocking("a connection in plain text that stays open", || {
             !is_closed_within(CLOSE_TIMEOUT, &other)
         });
     });

@@ -8,19 +8,15 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::cluster::{TestCluster, eventually, new_transaction, registration, retry_if_slow, until_known};
-use crate::python::python_with;
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 use tokio::time::Instant;
 use unanimo_core::Decision;
+use unanimo_harness::{Proxy, eventually, python_with};
 use unanimo_proto::v1::participant_status::Health;
 use unanimo_proto::{Outcome, v1};
+
+use crate::cluster::{TestCluster, new_transaction, registration, retry_if_slow, until_known};
 
 const PACKAGES: [&str; 2] = ["grpcio==1.86.0", "grpcio-tools==1.86.0"];
 
@@ -52,51 +48,6 @@ impl Drop for PythonParticipant {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-    }
-}
-
-/// A TCP proxy between the coordinator and the participant.
-struct Network {
-    address: String,
-    connections: Arc<AtomicUsize>,
-    /// Connections are numbered as they arrive. Those up to this number drop all data without closing.
-    cut_up_to: watch::Sender<usize>,
-}
-
-impl Network {
-    async fn to(port: u16) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let this = Self {
-            address: listener.local_addr().unwrap().to_string(),
-            connections: Arc::default(),
-            cut_up_to: watch::Sender::new(0),
-        };
-        let (connections, cut_up_to) = (Arc::clone(&this.connections), this.cut_up_to.clone());
-        tokio::spawn(async move {
-            loop {
-                let (mut caller, _) = listener.accept().await.unwrap();
-                let number = connections.fetch_add(1, Ordering::SeqCst) + 1;
-                let mut cut = cut_up_to.subscribe();
-                tokio::spawn(async move {
-                    let mut service = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-                    let is_cut = async { drop(cut.wait_for(|up_to| number <= *up_to).await) };
-                    let has_ended = tokio::select! {
-                        biased;
-                        () = is_cut => false,
-                        _ = copy_bidirectional(&mut caller, &mut service) => true,
-                    };
-                    if !has_ended {
-                        // Keeps both sides open.
-                        std::future::pending::<()>().await;
-                    }
-                });
-            }
-        });
-        this
-    }
-
-    fn connections(&self) -> usize {
-        self.connections.load(Ordering::SeqCst)
     }
 }
 
@@ -136,11 +87,11 @@ async fn a_grpcio_participant_stays_connected_while_idle_and_a_dead_connection_i
     let service = tokio::task::spawn_blocking(PythonParticipant::start)
         .await
         .unwrap();
-    let network = Network::to(service.port).await;
+    let network = Proxy::start(&format!("127.0.0.1:{}", service.port)).await;
     let cluster = TestCluster::start(1).await;
     let register = v1::RegisterRequest {
         position: 0,
-        ..registration("python", &network.address)
+        ..registration("python", network.address())
     };
     let mut client = cluster.coordinator(0).await;
     let registered = until_known(async || client.register(register.clone()).await);
@@ -158,17 +109,17 @@ async fn a_grpcio_participant_stays_connected_while_idle_and_a_dead_connection_i
 
     // Simulates a firewall that drops idle connections silently. The next call must detect that soon.
     retry_if_slow(Duration::from_secs(4), async || {
-        network.cut_up_to.send_replace(network.connections());
+        network.silence();
         (commit(&cluster).await, ())
     })
     .await;
 
-    // All connections are cut.
-    network.cut_up_to.send_replace(usize::MAX);
+    // New connections are silent, too.
+    network.set_silent(true);
     let committed = commit(&cluster);
     let repaired = async {
         until_health(&cluster, Health::Unavailable, "connection dead").await;
-        network.cut_up_to.send_replace(network.connections());
+        network.set_silent(false);
     };
     tokio::join!(committed, repaired);
     until_health(&cluster, Health::Answering, "").await;

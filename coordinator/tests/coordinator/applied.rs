@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use tonic::Request;
 use unanimo_core::coordinator::MAX_APPLIED_WAIT;
 use unanimo_core::{Decision, Members};
+use unanimo_harness::eventually;
 use unanimo_proto::{Outcome, v1};
 
 use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, submit_request, until_known,
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, submit_request, until_known,
 };
 
 /// The members that the answer to a committed transaction names. None if it has not waited.

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 use tonic::{Code, Request, Response, Status};
 use unanimo_core::table::AuditEntry;
 use unanimo_core::{Timestamp, error_chain};
+use unanimo_harness::{Authority, eventually};
 use unanimo_proto::storage::encode_audit_entry;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
-use unanimo_proto::{ErrorReason, definite, reason_of};
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::{ErrorReason, definite, reason_of, v1};
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::{Connector as _, Credentials, PlainText, TlsConnector};
 
-use crate::authority::Authority;
-use crate::cluster::{TIMEOUT, TestCluster, eventually, new_transaction, registration, until_known};
+use crate::cluster::{TIMEOUT, TestCluster, new_transaction, registration, until_known};
 
 /// An expected audit entry: the caller, the node, the command, and a prefix of the failure message.
 type Entry = (String, u64, String, Option<String>);

@@ -3,15 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, new_transaction, refused, refused_without_retry,
-    submit_request, until_known,
-};
-use crate::initiator::submit_until_decided;
 use unanimo_coordinator::Config;
 use unanimo_core::Decision;
-use unanimo_proto::v1;
-use unanimo_proto::{ErrorReason, Outcome, reason_of, retry_after};
+use unanimo_harness::eventually;
+use unanimo_proto::{ErrorReason, Outcome, reason_of, retry_after, v1};
+
+use crate::cluster::{
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, refused, refused_without_retry,
+    submit_request, submit_until_decided, until_known,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_request_is_refused_without_effect() {
@@ -142,7 +142,7 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
         let request = submit_request(new_transaction(), &[(&a, &large)]);
         held.push(submit_until_decided(&client, request));
     }
-    crate::cluster::eventually("all transactions are in flight", async || {
+    eventually("all transactions are in flight", async || {
         cluster
             .poll_status(0)
             .await
@@ -154,7 +154,7 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
     // A small operation still fits.
     let small = submit_request(new_transaction(), &[(&a, "x")]);
     held.push(submit_until_decided(&client, small));
-    crate::cluster::eventually("the small transaction is in flight", async || {
+    eventually("the small transaction is in flight", async || {
         cluster
             .poll_status(0)
             .await
@@ -372,5 +372,5 @@ async fn begins_beyond_the_rate_limit_are_refused_with_a_retry_hint() {
     // Other transactions continue, and a retry succeeds.
     let submitted = cluster.submit_at(0, new_transaction(), &[(&a, "x")]).await;
     assert_eq!(submitted.unwrap(), Decision::Commit);
-    crate::cluster::eventually("a token", async || client.begin(begin()).await.ok()).await;
+    eventually("a token", async || client.begin(begin()).await.ok()).await;
 }

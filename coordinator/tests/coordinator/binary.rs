@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
+use tempfile::TempDir;
+use unanimo_harness::wait_until_blocking;
+
 use crate::cluster::{SHORT_ELECTION_MS, free_port};
 use crate::node_process::NodeProcess;
-pub(crate) use crate::until::until;
-use tempfile::TempDir;
 
 /// Three node processes with TLS. They use the sample configurations, but other ports.
 pub(crate) struct Processes {
@@ -116,7 +117,7 @@ impl Processes {
 
     /// Sends a command to the leader, with retries if the leader changes.
     fn run_on_leader(&self, command: &str, arguments: &[&str]) {
-        until(command, || {
+        wait_until_blocking(command, || {
             let address = self.address(self.leader());
             let output = self.operate(&[&[command, "--node", &address], arguments].concat());
             eprintln!("{command}: {}", text(&output.stderr));
@@ -131,7 +132,7 @@ impl Processes {
 
     pub(crate) fn leader(&self) -> usize {
         let mut leader = 0;
-        until("an election", || {
+        wait_until_blocking("an election", || {
             match (0..self.ports.len()).find(|index| self.status(*index).contains("(leader, term")) {
                 Some(found) => {
                     leader = found;
@@ -148,7 +149,7 @@ impl Processes {
 fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change() {
     let mut cluster = Processes::start();
     let leader = cluster.leader();
-    until("a status with the cluster and its members", || {
+    wait_until_blocking("a status with the cluster and its members", || {
         let status = cluster.status(leader);
         let lines = [
             "cluster      demo",
@@ -164,18 +165,18 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
         missing.is_none()
     });
     // Retried, because the node with the snapshot may lose the leadership before the status is read.
-    until("the snapshot", || {
+    wait_until_blocking("the snapshot", || {
         cluster.run_on_leader("snapshot", &[]);
         let status = cluster.status(cluster.leader());
         status.contains("cluster      demo") && !status.contains("snapshot 0,")
     });
     let any = cluster.address(leader);
-    until("the refusal of a client without TLS", || {
+    wait_until_blocking("the refusal of a client without TLS", || {
         let refused = unanimo(&["status", "--node", &any]);
         assert!(!refused.status.success());
         text(&refused.stderr).contains("accepts TLS only")
     });
-    until("the snapshot in the audit trail", || {
+    wait_until_blocking("the snapshot in the audit trail", || {
         let trail = text(&cluster.operate(&["audit", "--json", "--node", &any]).stdout);
         let mut entries = trail.lines().map(|line| serde_json::from_str(line).unwrap());
         entries.any(|entry: serde_json::Value| {
@@ -190,7 +191,7 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     // The command finds the leader through any node.
     let successor = (cluster.leader() + 1) % 3;
     let (to, address) = ((successor + 1).to_string(), cluster.address(successor));
-    until("the transfer", || {
+    wait_until_blocking("the transfer", || {
         cluster.leader() == successor || {
             cluster.operate(&["transfer-leader", "--node", &address, "--to", &to]);
             false
@@ -203,12 +204,12 @@ fn four_commands_form_a_cluster_with_tls_that_operators_can_inspect_and_change()
     let next = cluster.leader();
     assert_ne!(next, successor);
     let any = cluster.address(next);
-    until("a status that names the stopped node", || {
+    wait_until_blocking("a status that names the stopped node", || {
         let output = cluster.operate(&["status", "--json", &any]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.code() == Some(3) && status["nodes"][successor]["answers"] == false
     });
-    until("a list of transactions", || {
+    wait_until_blocking("a list of transactions", || {
         let output = cluster.operate(&["transactions", "--stuck", "--node", &any]);
         output.status.success() && text(&output.stdout) == "none\n"
     });
@@ -236,14 +237,14 @@ fn failover_time(election_ms: (u64, u64)) -> Duration {
     let mut cluster = Processes::start_with(election_ms);
     let mut leader = 0;
     // Followers learn of the leader from its first message.
-    until("all nodes know the leader", || {
+    wait_until_blocking("all nodes know the leader", || {
         leader = cluster.leader();
         let named = format!("leader       {}", leader + 1);
         (0..3).all(|index| cluster.status(index).contains(&named))
     });
     let killed_at = Instant::now();
     cluster.nodes[leader].kill();
-    until("another leader", || {
+    wait_until_blocking("another leader", || {
         (0..3).any(|index| index != leader && cluster.status(index).contains("(leader, term"))
     });
     killed_at.elapsed()
@@ -254,7 +255,7 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     let mut cluster = Processes::start();
     let leader = cluster.leader();
     let lost = (leader + 1) % 3;
-    until("the identity of the cluster", || {
+    wait_until_blocking("the identity of the cluster", || {
         cluster.status(lost).contains(", identity ")
     });
     cluster.nodes[lost].kill();
@@ -290,24 +291,24 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     // is a member.
     cluster.ports.push(port);
     let own = format!("127.0.0.1:{port}");
-    until("the new node answers", || {
+    wait_until_blocking("the new node answers", || {
         cluster.operate(&["status", "--node", &own]).status.success()
     });
     cluster.run_on_leader("add-node", &["--id", "4", "--address", &own]);
     let lost_id = (lost + 1).to_string();
     cluster.run_on_leader("remove-node", &["--id", &lost_id]);
-    until("the new node votes", || {
+    wait_until_blocking("the new node votes", || {
         cluster
             .status(cluster.leader())
             .contains(&format!("{own} (voter)"))
     });
-    until("the lost node is removed", || {
+    wait_until_blocking("the lost node is removed", || {
         let status = cluster.status(cluster.leader());
         status.contains("cluster      demo")
             && !status.contains(&format!("{} (voter)", cluster.address(lost)))
     });
     // An id is never reused.
-    until("the refusal of a used id", || {
+    wait_until_blocking("the refusal of a used id", || {
         let address = cluster.address(cluster.leader());
         let again = cluster.operate(&[
             "add-node",
@@ -441,7 +442,7 @@ fn a_node_serves_every_documented_metric_and_names_a_port_in_use() {
     serve_metrics_at(&address);
     let _running = NodeProcess::start(&config);
     let mut page = String::new();
-    until("the node leads", || {
+    wait_until_blocking("the node leads", || {
         page = scrape_metrics(&address).unwrap_or_default();
         page.contains("\nunanimo_coordinator_is_leader 1\n")
     });

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Joiner, TIMEOUT, TestCluster, admin, eventually, joining, refused};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -10,8 +9,12 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 use unanimo_coordinator::{ClusterOperator, Config, OperatorError, TransactionQuery};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_proto::v1::admin_server::{Admin, AdminServer};
-use unanimo_proto::v1::{self, admin_client::AdminClient};
+
+use crate::cluster::{Joiner, TIMEOUT, TestCluster, admin, joining, refused};
 
 async fn leader(cluster: &TestCluster) -> AdminClient<tonic::transport::Channel> {
     admin(&cluster.address(cluster.leader().await)).await

@@ -13,14 +13,16 @@ use unanimo_coordinator::{
     ClusterCondition, ClusterOperator, LocalPage, Operator, OperatorError, TransactionQuery,
 };
 use unanimo_core::{Decision, TransactionId, Vote};
-use unanimo_proto::v1::{self, branch_status::State, lock_holder::Holder};
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_harness::{Proxy, eventually};
+use unanimo_proto::v1::branch_status::State;
+use unanimo_proto::v1::lock_holder::Holder;
+use unanimo_proto::{ErrorReason, reason_of, v1};
 use unanimo_transport::{BadAddress, Connector, TcpConnector};
 
-use crate::cluster::{TestCluster, TestParticipant, eventually, free_port, new_transaction, submit_request};
-use crate::initiator::submit_until_decided;
+use crate::cluster::{
+    TestCluster, TestParticipant, free_port, new_transaction, submit_request, submit_until_decided,
+};
 use crate::inquiry::inquiry;
-use crate::load_balancer;
 use crate::process::get;
 
 const FAILURE: &str = "the machine has just died";
@@ -68,7 +70,8 @@ async fn a_command_reaches_the_leader_behind_a_load_balancer() {
     eventually("a status of the leader", async || {
         let leader = cluster.leader().await;
         let follower = cluster.address((leader + 1) % 3);
-        let (balancer, _) = load_balancer::start(&cluster.address(leader), Some(&follower)).await;
+        let proxy = Proxy::first_then(&cluster.address(leader), Some(&follower)).await;
+        let balancer = proxy.address().to_owned();
         let found = ClusterOperator::of(vec![balancer]).leader().await.ok()?;
         let status = found.status().await.ok()?;
         status.contains("(leader, term").then_some(())

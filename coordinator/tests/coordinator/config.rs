@@ -5,12 +5,12 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::process::Command;
 
 use tempfile::TempDir;
-use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_harness::{Authority, eventually};
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::{ErrorReason, reason_of, v1};
 
-use crate::authority::Authority;
 use crate::binary::unanimo;
-use crate::cluster::{eventually, free_port, until_known};
+use crate::cluster::{free_port, until_known};
 use crate::process::{ENFORCE_PERMISSIONS, Node, get};
 
 #[test]

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::binary::text;
-use crate::cluster::{
-    Joiner, TestCluster, TestParticipant, admin, eventually, free_port, new_transaction, refused,
-};
-use crate::membership::until_listed;
 use tempfile::TempDir;
 use unanimo_coordinator::Config;
 use unanimo_core::Decision;
+use unanimo_harness::eventually;
 use unanimo_proto::v1;
+
+use crate::binary::text;
+use crate::cluster::{Joiner, TestCluster, TestParticipant, admin, free_port, new_transaction, refused};
+use crate::membership::until_listed;
 
 /// Copies the data folder of a stopped node, and returns that node's configuration with the copy as its
 /// folder.

@@ -4,19 +4,21 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::cluster::{
-    ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, new_transaction, retry_if_slow, submit_request,
-    until_known,
-};
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 use tonic::Status;
 use unanimo_core::Decision;
+use unanimo_harness::eventually;
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
 use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 use unanimo_transport::exchange::{InitiatorCall, Initiators, StreamClient};
+
+use crate::cluster::{
+    ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, new_transaction, retry_if_slow, submit_request,
+    until_known,
+};
 
 /// Returns an initiator with a stream to one node, and a list that collects the leader address from each of
 /// the node's replies.
@@ -117,7 +119,7 @@ async fn a_participant_without_streams_gets_unary_calls() {
             .await;
         assert_eq!(result.unwrap(), Decision::Commit);
     }
-    crate::cluster::eventually("all Commits are delivered", async || {
+    eventually("all Commits are delivered", async || {
         (commits(&a) >= 20 && commits(&b) >= 20).then_some(())
     })
     .await;

@@ -8,21 +8,26 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    TIMEOUT, TestCluster, TestParticipant, eventually, free_port, listen, new_transaction, registration,
-    retry_if_slow, submit_request,
-};
-use crate::disk_faults::{FailingCalls, SmallDisk};
-use crate::node_process::NodeProcess;
 use tempfile::TempDir;
 use tonic::Streaming;
 use tonic::transport::Channel;
 use tonic::transport::server::TcpIncoming;
-use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_client::HealthClient};
+use tonic_health::pb::health_client::HealthClient;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use unanimo_coordinator::{Parts, RunError, run_with};
 use unanimo_core::{Decision, Timestamp, TransactionId};
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_transport::{Clock, SystemClock};
+
+use crate::cluster::{
+    TIMEOUT, TestCluster, TestParticipant, free_port, listen, new_transaction, registration, retry_if_slow,
+    submit_request,
+};
+use crate::disk_faults::{FailingCalls, SmallDisk};
+use crate::node_process::NodeProcess;
 
 /// The destination of the nodes' standard error.
 #[derive(Clone, Copy)]

@@ -1,9 +1,11 @@
 //! Restarted participants: each start is a generation, and the coordinator refuses a generation whose journal
 //! lacks records of an earlier one (R11).
 
-use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no};
 use unanimo_core::{Decision, Vote};
+use unanimo_harness::eventually;
 use unanimo_proto::{ErrorReason, reason_of};
+
+use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, new_transaction, no};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_participant_with_a_stale_journal_is_refused() {

@@ -1,12 +1,15 @@
 //! The health service: liveness and readiness of a node.
 
-use crate::cluster::{TestCluster, eventually};
 use tonic::Code;
 use tonic::transport::Channel;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-use unanimo_proto::v1::{self, admin_client::AdminClient};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
+
+use crate::cluster::TestCluster;
 
 const ALIVE: &str = "";
 const READY: &str = "unanimo.v1.Coordinator";

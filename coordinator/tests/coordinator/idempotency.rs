@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, request_hash, retry_if_slow,
-    submit_request, until_known,
-};
 use tonic::{Code, Status};
 use unanimo_core::{Decision, TransactionId, Vote};
+use unanimo_harness::eventually;
 use unanimo_proto::{ErrorReason, reason_of, v1};
+
+use crate::cluster::{
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, request_hash, retry_if_slow,
+    submit_request, until_known,
+};
 
 /// A request with a new transaction id and this idempotency key.
 fn keyed_request(key: &str, branches: &[(&TestParticipant, &str)]) -> v1::SubmitRequest {

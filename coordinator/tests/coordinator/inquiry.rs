@@ -1,11 +1,11 @@
 //! Inquiries of participants in doubt (R5): batched in one call, and answered individually.
 
-use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no, request_hash,
-};
 use unanimo_core::{Decision, Timestamp, TransactionId};
+use unanimo_harness::eventually;
 use unanimo_proto::v1::inquiry_answer::Answer;
 use unanimo_proto::{ErrorReason, encode_names, v1};
+
+use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, new_transaction, no, request_hash};
 
 const DAY_MS: u64 = 86_400_000;
 

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    ReceivedMessage, SubmitAnswer, TestCluster, TestParticipant, eventually, new_transaction, retry_if_slow,
-    submit_request,
-};
 use tokio::task::JoinSet;
 use tonic::Status;
 use unanimo_core::{Decision, Vote};
+use unanimo_harness::eventually;
 use unanimo_proto::{ErrorReason, reason_of, v1};
+
+use crate::cluster::{
+    ReceivedMessage, SubmitAnswer, TestCluster, TestParticipant, new_transaction, retry_if_slow,
+    submit_request,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_redelivers_unacknowledged_decisions() {

@@ -8,9 +8,6 @@ mod abandoned_connections;
 mod another_language;
 mod applied;
 mod audit;
-#[allow(dead_code)]
-#[path = "../../../internal/transport/tests/transport/authority.rs"]
-mod authority;
 mod bad_input;
 mod binary;
 mod bootstrap;
@@ -28,12 +25,9 @@ mod fail_stop;
 mod generations;
 mod health;
 mod idempotency;
-mod idle_client;
-mod initiator;
 mod inquiry;
 mod interactive;
 mod leader_change;
-mod load_balancer;
 mod membership;
 mod metrics;
 mod mutants;
@@ -42,8 +36,6 @@ mod page;
 mod participant_health;
 mod paused_leader;
 mod process;
-#[path = "../../../testing/harness/src/servers/python.rs"]
-mod python;
 mod recovery;
 mod reflection;
 mod registrations;

@@ -2,14 +2,15 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::cluster::{
-    TestCluster, TestParticipant, eventually, free_port, new_transaction, registration, until_known,
-};
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_core::Decision;
-use unanimo_proto::v1::{self, admin_client::AdminClient};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_transport::{BadAddress, Connector, TcpConnector};
+
+use crate::cluster::{TestCluster, TestParticipant, free_port, new_transaction, registration, until_known};
 
 async fn remove(cluster: &TestCluster, index: usize) -> Result<(), Status> {
     let mut leader = cluster.admin(cluster.leader().await).await;

@@ -5,16 +5,16 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    ReceivedMessage, TestCluster, TestMetrics, TestParticipant, eventually, new_transaction, no, once,
-    request_hash, retry_if_slow, submit_request, until_known,
-};
-use crate::initiator::submit_until_decided;
 use serde_json::{Value, json};
 use tonic::Status;
 use unanimo_core::{Decision, Timestamp, TransactionId, Vote};
-use unanimo_proto::v1;
-use unanimo_proto::{ErrorReason, encode_names, reason_of};
+use unanimo_harness::{eventually, once};
+use unanimo_proto::{ErrorReason, encode_names, reason_of, v1};
+
+use crate::cluster::{
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, no, record_metrics, request_hash,
+    retry_if_slow, submit_request, submit_until_decided, until_known,
+};
 
 fn inquiry(transaction: TransactionId, members: &[&str]) -> v1::InquireRequest {
     v1::InquireRequest {
@@ -40,7 +40,7 @@ async fn is_undecided(cluster: &TestCluster, index: usize, transaction: Transact
 
 #[tokio::test]
 async fn an_inquiry_for_another_cluster_is_refused_and_counted_without_effect() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let transaction = new_transaction();
@@ -71,7 +71,7 @@ async fn until_refused<A>(mut call: impl AsyncFnMut() -> Result<A, Status>) -> E
 
 #[tokio::test]
 async fn unknown_members_are_refused_and_counted_once_by_every_node() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(3).await;
     let a = TestParticipant::start(&cluster, "a").await;
     for index in 0..3 {
@@ -131,7 +131,7 @@ async fn unknown_members_are_refused_and_counted_once_by_every_node() {
 
 #[tokio::test]
 async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let b = TestParticipant::start(&cluster, "b").await;
@@ -160,7 +160,7 @@ async fn a_vote_of_a_non_member_is_not_counted_as_a_vote() {
 
 #[tokio::test]
 async fn an_acknowledgement_from_a_non_member_is_ignored() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.acknowledges = false);
@@ -190,7 +190,7 @@ async fn an_acknowledgement_from_a_non_member_is_ignored() {
 
 #[tokio::test]
 async fn a_yes_of_another_generation_is_not_counted_as_a_vote() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.generation = 2);
@@ -211,7 +211,7 @@ async fn a_yes_of_another_generation_is_not_counted_as_a_vote() {
 
 #[tokio::test]
 async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start_with(1, "[limits]\nbegins_per_second = 1\n").await;
     let mut client = cluster.coordinator(0).await;
     metrics.counter_deltas();
@@ -234,7 +234,7 @@ async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
 
 #[tokio::test]
 async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight = 1\n").await;
     let (a, b) = (
         TestParticipant::start(&cluster, "a").await,
@@ -292,7 +292,7 @@ async fn expired_and_premature_ids_and_overload_are_counted_by_reason() {
 
 #[tokio::test]
 async fn transactions_are_counted_by_outcome_and_abort_reason() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let mut client = cluster.coordinator(0).await;
@@ -341,7 +341,7 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
 
 #[tokio::test]
 async fn adoptions_and_answers_to_inquiries_are_counted() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.vote_again = None);
@@ -377,7 +377,7 @@ async fn adoptions_and_answers_to_inquiries_are_counted() {
 
 #[tokio::test]
 async fn the_gauges_show_which_participant_keeps_transactions_waiting_and_for_how_long() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     let until = async |gauge: &str, minimum: f64| {
@@ -406,7 +406,7 @@ async fn the_gauges_show_which_participant_keeps_transactions_waiting_and_for_ho
 
 #[tokio::test]
 async fn a_gauge_shows_that_cluster_time_has_stalled() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let cluster = TestCluster::start_with(1, "[retention]\nwindow_seconds = 10\n").await;
     let until = async |what: &str, holds: fn(f64) -> bool| {
         eventually(what, async || {
@@ -428,7 +428,7 @@ async fn a_gauge_shows_that_cluster_time_has_stalled() {
 
 #[tokio::test]
 async fn a_leader_without_a_majority_shows_that_it_knows_no_leader() {
-    let metrics = TestMetrics::start();
+    let metrics = record_metrics();
     let mut cluster = TestCluster::start(3).await;
     let leader = cluster.leader().await;
     for index in (0..3).filter(|index| *index != leader) {

@@ -1,13 +1,12 @@
 //! A process of `unanimo serve`: its start, log, signals and exit. The caller writes the configuration.
 //!
-//! These tests cannot use `unanimo-harness`, because it depends on the coordinator and `core/tests/layering`
-//! forbids the reverse edge.
+//! These tests start their nodes themselves, because the clusters of `unanimo-harness` depend on this crate.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use crate::cluster::eventually;
+use unanimo_harness::eventually;
 
 /// Killed on drop, and prints its log if the test has failed. Declare it before its folder in a struct, so
 /// that it is dropped first.

@@ -16,16 +16,17 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use unanimo_coordinator::LocalPage;
 use unanimo_core::Vote;
-use unanimo_proto::v1::{self, branch_status::State, lock_holder::Holder};
+use unanimo_harness::{Authority, eventually, wait_until_blocking};
+use unanimo_proto::v1;
+use unanimo_proto::v1::branch_status::State;
+use unanimo_proto::v1::lock_holder::Holder;
 use unanimo_transport::{Connector as _, TcpConnector, TlsConnector};
 
-use crate::authority::Authority;
-use crate::binary::{Processes, until};
+use crate::binary::Processes;
 use crate::chromium::Chromium;
 use crate::cluster::{
-    SHORT_ELECTION_MS, TestCluster, TestParticipant, eventually, new_transaction, submit_request,
+    SHORT_ELECTION_MS, TestCluster, TestParticipant, new_transaction, submit_request, submit_until_decided,
 };
-use crate::initiator::submit_until_decided;
 use crate::process::get;
 
 /// `unanimo page`. Killed on drop.
@@ -68,18 +69,18 @@ fn the_page_fails_over_and_reports_a_killed_leader() {
     let page = PageCommand::start(&cluster, cluster.leader());
     let mut browser = Chromium::open(&page.url);
     let mut killed = None;
-    until("three nodes and their leader", || {
+    wait_until_blocking("three nodes and their leader", || {
         let text = browser.text();
         killed = (1..=3).find(|node| text.contains(&format!("3 of 3 nodes answer, node {node} leads")));
         killed.is_some()
     });
     let killed = killed.unwrap();
     let announced = "document.querySelector('[role=status]').textContent";
-    until("the condition for screen readers", || {
+    wait_until_blocking("the condition for screen readers", || {
         browser.evaluate(&format!("{announced} === document.title")) == true
     });
     cluster.signal(killed - 1, "-KILL");
-    until("another leader and the dead node", || {
+    wait_until_blocking("another leader and the dead node", || {
         let text = browser.text();
         let mut others = (1..=3).filter(|node| *node != killed);
         others.any(|node| text.contains(&format!("2 of 3 nodes answer, node {node} leads")))
@@ -93,7 +94,7 @@ fn the_page_fails_over_and_reports_a_killed_leader() {
         browser.take_screenshots(&folder, "leader-killed");
     }
     drop(page);
-    until("the stale-data warning", || {
+    wait_until_blocking("the stale-data warning", || {
         let text = browser.text();
         text.contains("No update since") && text.contains("unanimo page does not answer: start it again")
     });
@@ -181,7 +182,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     // A screenshot needs more samples.
     let samples = if screenshot_folder().is_some() { 8 } else { 1 };
     let drawn = format!("document.querySelectorAll('#rate [role=img] .first').length >= {samples}");
-    until("decisions in the chart", || browser.evaluate(&drawn) == true);
+    wait_until_blocking("decisions in the chart", || browser.evaluate(&drawn) == true);
     if let Some(folder) = screenshot_folder() {
         browser.take_screenshots(&folder, "healthy");
     }
@@ -205,7 +206,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
         (t, submit_until_decided(&client, request))
     };
     let (mut t, mut submitted) = submit();
-    until("the cause", || {
+    wait_until_blocking("the cause", || {
         if submitted.is_finished() {
             // The transaction was aborted at its voting deadline, so the test needs a new one.
             (t, submitted) = submit();
@@ -220,7 +221,7 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     }
     south.change(|south| south.vote = Some(Vote::Yes));
     submitted.await.unwrap();
-    until("an empty list of stuck transactions", || {
+    wait_until_blocking("an empty list of stuck transactions", || {
         browser.text().contains("None has waited")
     });
 

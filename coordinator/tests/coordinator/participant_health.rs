@@ -3,65 +3,21 @@
 //!
 //! Each test and its nodes run on one thread, which separates their logs and metrics.
 
-use std::io::{self, Write};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    TestCluster, TestMetrics, TestParticipant, eventually, free_port, new_transaction, registration,
-    retry_if_slow, submit_request, until_known,
-};
-use crate::initiator::submit_until_decided;
 use tokio::task::JoinHandle;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use unanimo_core::{Decision, Vote};
+use unanimo_harness::{Log, eventually};
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::participant_status::Health;
-use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
-use unanimo_proto::{ErrorReason, Outcome, reason_of};
+use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 
-/// The log of one test.
-struct Log {
-    written: LogBuffer,
-    _guard: tracing::subscriber::DefaultGuard,
-}
-
-#[derive(Clone, Default)]
-struct LogBuffer(Arc<Mutex<Vec<u8>>>);
-
-impl Write for LogBuffer {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Log {
-    fn start() -> Self {
-        let written = LogBuffer::default();
-        let writer = written.clone();
-        let subscriber = tracing_subscriber::fmt()
-            .with_ansi(false)
-            .with_writer(move || writer.clone())
-            .finish();
-        Self {
-            written,
-            _guard: tracing::subscriber::set_default(subscriber),
-        }
-    }
-
-    /// The lines with all of these texts.
-    fn lines(&self, texts: &[&str]) -> Vec<String> {
-        let text = String::from_utf8(self.written.0.lock().unwrap().clone()).unwrap();
-        let lines = text
-            .lines()
-            .filter(|line| texts.iter().all(|text| line.contains(text)));
-        lines.map(str::to_owned).collect()
-    }
-}
+use crate::cluster::{
+    TestCluster, TestParticipant, free_port, new_transaction, record_metrics, registration, retry_if_slow,
+    submit_request, submit_until_decided, until_known,
+};
 
 /// Waits until the node reports this health of its only participant.
 async fn until_health(cluster: &TestCluster, health: Health) -> v1::ParticipantStatus {
@@ -99,7 +55,7 @@ async fn a_participant_that_is_down_is_logged_once_with_the_cause_and_once_after
 /// Starts a participant while transactions wait for it. Returns the time from their submission to the last
 /// reply, the participant's last error, and how often its recovery was logged.
 async fn recover_while_transactions_wait() -> (Duration, (String, usize)) {
-    let (log, metrics) = (Log::start(), TestMetrics::start());
+    let (log, metrics) = (Log::of_thread(), record_metrics());
     let mut cluster = TestCluster::start(1).await;
     let address = format!("127.0.0.1:{}", free_port());
     let mut client = cluster.coordinator(0).await;
@@ -183,7 +139,7 @@ async fn an_unresponsive_participant_does_not_starve_others() {
 
 #[tokio::test]
 async fn faulty_replies_of_a_participant_are_logged_and_reported() {
-    let log = Log::start();
+    let log = Log::of_thread();
     let cluster = TestCluster::start(1).await;
     let client = cluster.coordinator(0).await;
     let a = TestParticipant::start(&cluster, "a").await;
@@ -236,7 +192,7 @@ async fn faulty_replies_of_a_participant_are_logged_and_reported() {
 
 #[tokio::test]
 async fn an_address_that_another_service_has_taken_over_is_avoided_and_logged_once() {
-    let (log, cluster) = (Log::start(), TestCluster::start(1).await);
+    let (log, cluster) = (Log::of_thread(), TestCluster::start(1).await);
     let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
     let reused = incoming.local_addr().unwrap().to_string();
     let (_, other_service) = tonic_health::server::health_reporter();
@@ -270,7 +226,7 @@ async fn an_address_that_another_service_has_taken_over_is_avoided_and_logged_on
 
 #[tokio::test]
 async fn a_rejected_decision_is_not_logged_at_each_retry() {
-    let log = Log::start();
+    let log = Log::of_thread();
     let cluster = TestCluster::start(1).await;
     let a = TestParticipant::start(&cluster, "a").await;
     a.change(|a| a.violations = 8);

@@ -2,13 +2,15 @@
 
 use serde_json::Value;
 use unanimo_core::Vote;
-use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
+use unanimo_harness::{eventually, wait_until_blocking};
+use unanimo_proto::v1;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 
-use crate::binary::{Processes, text, until};
+use crate::binary::{Processes, text};
 use crate::cluster::{
-    ReceivedMessage, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
+    ReceivedMessage, TestParticipant, new_transaction, registration, submit_request, submit_until_decided,
+    until_known,
 };
-use crate::initiator::submit_until_decided;
 
 /// The election timeout is long, so that the followers elect no other leader before the test has queried one
 /// of them.
@@ -42,7 +44,7 @@ async fn why_names_a_paused_leader_as_the_cause() {
     bank.until_received(&ReceivedMessage::prepare(t, Some("x"))).await;
 
     cluster.signal(leader, "-STOP");
-    until("an explanation", || {
+    wait_until_blocking("an explanation", || {
         let output = cluster.operate(&["why", &t.to_string(), "--json", "--node", &other]);
         let explanation: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         eprintln!("{explanation} {}", text(&output.stderr));

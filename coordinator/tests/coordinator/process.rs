@@ -7,16 +7,19 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use crate::authority::{Authority, Validity};
-use crate::cluster::{eventually, free_port, registration, retry_if_slow, until_known};
-use crate::node_process::NodeProcess;
 use futures::{StreamExt as _, stream};
 use tempfile::TempDir;
 use tonic::transport::Channel;
 use tonic_reflection::pb::v1::ServerReflectionRequest;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_harness::{Authority, Validity, eventually};
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+
+use crate::cluster::{free_port, registration, retry_if_slow, until_known};
+use crate::node_process::NodeProcess;
 
 /// The process of a node, which is killed at the end of the test.
 pub(crate) struct Node {

@@ -9,17 +9,18 @@ use tonic::Request;
 use tonic::transport::Channel;
 use unanimo_coordinator::{ClusterOperator, Config};
 use unanimo_core::{Members, TransactionId};
-use unanimo_proto::Inquiry;
+use unanimo_harness::eventually;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::get_outcome_reply::Known;
 use unanimo_proto::v1::inquiry_answer::Answer;
+use unanimo_proto::v1::outcome::Outcome;
 use unanimo_proto::v1::prepare_reply::Promise;
-use unanimo_proto::v1::{self, outcome::Outcome};
+use unanimo_proto::{Inquiry, v1};
 
 use crate::binary::unanimo;
 use crate::cluster::{
-    Joiner, ReceivedMessage, TestCluster, TestParticipant, eventually, free_port, new_transaction, no,
-    registration, request_hash, submit_request, until_known,
+    Joiner, ReceivedMessage, TestCluster, TestParticipant, free_port, new_transaction, no, registration,
+    request_hash, submit_request, until_known,
 };
 
 /// Runs a command that must succeed, and returns its stdout.

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use crate::cluster::{
-    TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,
-};
-use crate::load_balancer;
 use futures::future::join_all;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 use unanimo_coordinator::Operator;
 use unanimo_core::Decision;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
-use unanimo_proto::{ErrorReason, reason_of, retry_after};
+use unanimo_harness::Proxy;
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::{ErrorReason, reason_of, retry_after, v1};
+
+use crate::cluster::{
+    TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,
+};
 
 fn register_request(name: &str, generation: u64) -> v1::RegisterRequest {
     v1::RegisterRequest {
@@ -229,7 +231,8 @@ async fn a_connection_that_leads_to_another_service_is_replaced() {
             other.reply_name = Some("other".to_owned());
         });
         let member = TestParticipant::start_unregistered(name).await;
-        let (stale_name, _) = load_balancer::start(other.address(), Some(member.address())).await;
+        let proxy = Proxy::first_then(other.address(), Some(member.address())).await;
+        let stale_name = proxy.address().to_owned();
         let request = registration(name, &stale_name);
         until_known(async || client.clone().register(request.clone()).await)
             .await

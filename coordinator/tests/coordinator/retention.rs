@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::cluster::{
-    TestCluster, TestParticipant, eventually, new_transaction, request_hash, submit_request,
-};
 use unanimo_core::{Decision, Timestamp, TransactionId};
+use unanimo_harness::eventually;
 use unanimo_proto::v1::get_outcome_reply::Known;
 use unanimo_proto::{ErrorReason, Inquiry, reason_of, v1};
+
+use crate::cluster::{TestCluster, TestParticipant, new_transaction, request_hash, submit_request};
 
 const DAY_MS: i64 = 86_400_000;
 

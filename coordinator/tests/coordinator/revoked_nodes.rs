@@ -3,14 +3,16 @@
 
 use unanimo_client::{Client, Credentials};
 use unanimo_core::error_chain;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_harness::{Authority, eventually};
+use unanimo_proto::v1;
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::revocations::learn;
 use unanimo_transport::{Connector as _, PlainText, TlsConnector, certificate_refused};
 
-use crate::authority::Authority;
 use crate::binary::unanimo;
-use crate::cluster::{TIMEOUT, TestCluster, eventually, new_transaction};
+use crate::cluster::{TIMEOUT, TestCluster, new_transaction};
 
 const REFUSAL: &str = "an operator has revoked the peer's certificate";
 

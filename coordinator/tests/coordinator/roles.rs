@@ -9,13 +9,13 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_core::access::{Access, Call, RoleKind};
+use unanimo_harness::{Authority, eventually};
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::{definite, never_sent, v1};
 use unanimo_transport::Connector as _;
 
-use crate::authority::Authority;
 use crate::cluster::{
-    TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
+    TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,
 };
 
 /// The callers: the role's kind, the role in the certificate, and whether the caller marks its calls as

@@ -3,12 +3,13 @@
 use std::fs;
 
 use tonic::Code;
-use unanimo_proto::describe;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
+use unanimo_harness::{Authority, Validity, eventually};
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::{describe, v1};
 use unanimo_transport::{Connector as _, Credentials, PlainText, TlsConnector};
 
-use crate::authority::{Authority, Validity};
-use crate::cluster::{eventually, free_port, new_transaction, until_known};
+use crate::cluster::{free_port, new_transaction, until_known};
 use crate::process::{Node, get};
 
 const OPERATION: &str = "pay 4711 to alice";

@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use tonic::Status;
 use unanimo_core::table::Level;
 use unanimo_core::{Decision, Timestamp, TransactionId};
-use unanimo_proto::v1::{self, inquiry_answer::Answer};
-use unanimo_proto::{ErrorReason, Inquiry, reason_of};
+use unanimo_harness::eventually;
+use unanimo_proto::v1::inquiry_answer::Answer;
+use unanimo_proto::{ErrorReason, Inquiry, reason_of, v1};
 
 use crate::cluster::{
-    TestCluster, TestParticipant, eventually, new_transaction, request_hash, submit_request, until_known,
+    TestCluster, TestParticipant, new_transaction, request_hash, submit_request, until_known,
 };
 
 async fn submit(

@@ -5,14 +5,17 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use crate::cluster::{
-    Attempts, Behaviour, ReceivedMessage, TestCluster, TestParticipant, eventually, free_port,
-    new_transaction, registration, submit_request, until_known,
-};
 use tokio::runtime::Runtime;
 use unanimo_core::{Decision, TransactionId, Vote};
-use unanimo_proto::v1::{self, participant_status::Health, register_request::Purpose};
-use unanimo_proto::{ErrorReason, Outcome, reason_of};
+use unanimo_harness::eventually;
+use unanimo_proto::v1::participant_status::Health;
+use unanimo_proto::v1::register_request::Purpose;
+use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
+
+use crate::cluster::{
+    Attempts, Behaviour, ReceivedMessage, TestCluster, TestParticipant, free_port, new_transaction,
+    registration, submit_request, until_known,
+};
 
 /// A process with a runtime of its own, so that it can die or hang.
 struct Process {

@@ -8,14 +8,14 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Config, RunError, run};
 use unanimo_core::Decision;
-use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
-use unanimo_proto::{Outcome, definite, never_sent};
+use unanimo_harness::{Authority, Validity, eventually};
+use unanimo_proto::v1::admin_client::AdminClient;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::{Outcome, definite, never_sent, v1};
 use unanimo_transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector};
 
-use crate::authority::{Authority, Validity};
 use crate::cluster::{
-    Attempts, TestCluster, TestParticipant, eventually, new_transaction, registration, submit_request,
-    until_known,
+    Attempts, TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,
 };
 use crate::roles::check_permission_matrix;
 

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use tonic::Request;
-use unanimo_proto::v1::{self, coordinator_client::CoordinatorClient};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 
 use crate::cluster::{
-    ReceivedMessage, TestParticipant, eventually, new_transaction, registration, submit_request, until_known,
+    ReceivedMessage, TestParticipant, new_transaction, registration, submit_request, until_known,
 };
 use crate::collector::Collector;
 use crate::process::Node;

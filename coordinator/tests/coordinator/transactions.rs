@@ -5,13 +5,16 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Operator, TransactionQuery};
 use unanimo_core::{AbortReason, Decision, TransactionId, Vote};
+use unanimo_harness::eventually;
+use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::inquiry_answer::Answer;
-use unanimo_proto::v1::{self, branch_status::State, lock_holder::Holder};
-use unanimo_proto::{ErrorReason, Outcome};
+use unanimo_proto::v1::lock_holder::Holder;
+use unanimo_proto::{ErrorReason, Outcome, v1};
 
-use crate::cluster::{TestCluster, TestParticipant, eventually, new_transaction, no, submit_request};
+use crate::cluster::{
+    TestCluster, TestParticipant, new_transaction, no, submit_request, submit_until_decided,
+};
 use crate::cluster_status::serve_page;
-use crate::initiator::submit_until_decided;
 use crate::inquiry::{inquire_one, inquiry};
 
 fn operator(cluster: &TestCluster, index: usize) -> ClusterOperator {

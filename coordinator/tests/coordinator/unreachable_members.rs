@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::cluster::{
-    Attempts, ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, eventually, new_transaction,
-    retry_if_slow, submit_request,
-};
-use crate::initiator::submit_until_decided;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use unanimo_core::{Decision, TransactionId};
+use unanimo_harness::eventually;
+
+use crate::cluster::{
+    Attempts, ReceivedMessage, TIMEOUT, TestCluster, TestParticipant, new_transaction, retry_if_slow,
+    submit_request, submit_until_decided,
+};
 
 /// All received Commits.
 fn commits(participant: &TestParticipant) -> Vec<String> {

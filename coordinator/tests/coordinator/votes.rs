@@ -2,12 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::{
-    ReceivedMessage, TestCluster, TestParticipant, eventually, new_transaction, no, retry_if_slow,
-    submit_request, until_known,
-};
 use unanimo_core::{AbortReason, Decision, TransactionId};
-use unanimo_proto::v1::{self, aborted::Later};
+use unanimo_harness::eventually;
+use unanimo_proto::v1;
+use unanimo_proto::v1::aborted::Later;
+
+use crate::cluster::{
+    ReceivedMessage, TestCluster, TestParticipant, new_transaction, no, retry_if_slow, submit_request,
+    until_known,
+};
 
 async fn outcome_at(
     cluster: &TestCluster,

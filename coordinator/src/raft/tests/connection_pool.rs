@@ -11,11 +11,12 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::TcpListenerStream;
+use unanimo_harness::Proxy;
 use unanimo_proto::ErrorReason;
 use unanimo_transport::{Keepalive, TcpConnector};
 
 use super::cluster::node::DEADLINE;
-use super::stub_node::{Caller, Firewall, StubNode, listen};
+use super::stub_node::{Caller, StubNode, listen};
 use crate::raft::adapter::type_config::{TypeConfig, Vote};
 
 /// openraft creates a client for every vote request. Without the pool, each request would restart a slow
@@ -96,7 +97,7 @@ fn heartbeat() -> AppendEntriesRequest<TypeConfig> {
 async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     let (listener, address) = listen().await;
     let _server = StubNode::default().serve(TcpListenerStream::new(listener));
-    let firewall = Firewall::before(address).await;
+    let firewall = Proxy::start(&address).await;
     // Longer than the test, so that keep-alive does not replace the connection. In a cluster, keep-alive
     // takes longer than an election timeout.
     let keepalive = Keepalive {
@@ -108,7 +109,7 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
         ..TcpConnector::default()
     });
     let interval = Duration::from_millis(100);
-    let mut caller = Caller::with(firewall.address.clone(), connector, interval * 5).await;
+    let mut caller = Caller::with(firewall.address().to_owned(), connector, interval * 5).await;
 
     let mut peer = caller.client().await;
     for _ in 0..2 {
@@ -121,7 +122,7 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
             ) {}
         };
         timeout(DEADLINE, answered).await.unwrap();
-        firewall.fail_over();
+        firewall.silence();
     }
     drop(peer);
     retry_vote(&mut caller, interval).await;

@@ -7,17 +7,13 @@ use std::time::Duration;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use openraft::storage::RaftLogStorage as _;
 use openraft::{BasicNode, RaftNetworkFactory as _};
-use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_journal::{DiskExecutor, RunningWriter, SimulatedDisk};
-use unanimo_proto::internal as wire;
-use unanimo_proto::{ErrorReason, refusal};
+use unanimo_proto::{ErrorReason, internal as wire, refusal};
 use unanimo_transport::{Connector, Keepalive, TcpConnector};
-use wire::raft_server::{Raft, RaftServer};
 
 use super::cluster::node::DEADLINE;
 use super::fixture::{cluster_id, identity, small_journal};
@@ -26,6 +22,7 @@ use crate::raft::log::store::LogStore;
 use crate::raft::network::outbound::Network;
 use crate::raft::network::peer::RaftPeer;
 use crate::raft::{NodeId, ReplicaOptions};
+use wire::raft_server::{Raft, RaftServer};
 
 /// Grants every request and records its term.
 #[derive(Clone, Default)]
@@ -164,44 +161,6 @@ pub(super) async fn listen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
-}
-
-/// Forwards connections to a server. After `fail_over`, the established connections stay open but carry no
-/// traffic.
-pub(super) struct Firewall {
-    pub(super) address: String,
-    failover: Arc<Notify>,
-    _forwarding: AbortOnDropHandle<()>,
-}
-
-impl Firewall {
-    pub(super) async fn before(server: String) -> Self {
-        let (listener, address) = listen().await;
-        let failover = Arc::new(Notify::new());
-        let failing = Arc::clone(&failover);
-        let forwarding = tokio::spawn(async move {
-            loop {
-                let (mut near, _) = listener.accept().await.unwrap();
-                let mut far = TcpStream::connect(&server).await.unwrap();
-                let failing = Arc::clone(&failing);
-                tokio::spawn(async move {
-                    tokio::select! {
-                        _ = copy_bidirectional(&mut near, &mut far) => {}
-                        () = failing.notified() => std::future::pending().await,
-                    }
-                });
-            }
-        });
-        Self {
-            address,
-            failover,
-            _forwarding: AbortOnDropHandle::new(forwarding),
-        }
-    }
-
-    pub(super) fn fail_over(&self) {
-        self.failover.notify_waiters();
-    }
 }
 
 /// Node 1 with a client for a running stub.

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use unanimo_coordinator::{Config, NodeId, RunError, run};
+use unanimo_harness::eventually;
 use unanimo_proto::v1;
 
-use super::{TIMEOUT, TestCluster, admin, eventually, free_port, run_with_parts};
+use super::{TIMEOUT, TestCluster, admin, free_port, run_with_parts};
 
 /// The error of a node that must refuse to start. Retries while the address or the table is in use, because a
 /// node that has just stopped may release them late: see [`listen`](super::listen) and

@@ -2,12 +2,6 @@
 
 mod joiner;
 mod participant;
-mod test_metrics;
-// Included as a file, because `unanimo-harness` depends on the coordinator, which would then be compiled
-// twice.
-#[allow(dead_code, unreachable_pub)]
-#[path = "../../../../testing/harness/src/ports.rs"]
-mod ports;
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -23,33 +17,16 @@ use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use unanimo_coordinator::{Config, Parts, RunError, run_with};
 use unanimo_core::{Decision, Operation, ParticipantId, Timestamp, TransactionId, Vote};
+use unanimo_harness::{Authority, PortBlock, TestMetrics, eventually};
 use unanimo_proto::v1::{self, admin_client::AdminClient, coordinator_client::CoordinatorClient};
-use unanimo_proto::{ErrorReason, reason_of};
+use unanimo_proto::{ErrorReason, definite, reason_of};
 use unanimo_table::TableError;
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::{Acceptor, Clock, Connector, SystemClock, TlsConnector, certificate_refused};
 
-use crate::authority::Authority;
 pub(crate) use crate::until::TIMEOUT;
 pub(crate) use joiner::{Joiner, joining, refused, refused_without_retry};
 pub(crate) use participant::{Behaviour, ReceivedMessage, TestParticipant};
-use ports::PortBlock;
-pub(crate) use test_metrics::{TestMetrics, once};
-
-/// Polls until `condition` returns a value, or fails the test after [`TIMEOUT`].
-pub(crate) async fn eventually<T>(what: &str, mut condition: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = condition().await {
-            return found;
-        }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "{what} did not happen within {TIMEOUT:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
 
 /// Retry budget for a scenario that a machine stall may spoil. It is exhausted once three minutes have passed
 /// and five attempts have failed.
@@ -105,6 +82,32 @@ pub(crate) async fn until_known<T>(
         (!answer.as_ref().is_err_and(is_unknown)).then_some(answer)
     })
     .await
+}
+
+/// Submits in the background until there is a decision: the leader may change at any time, and after a stall of the disk the
+/// outcome of a call is unknown.
+pub(crate) fn submit_until_decided(
+    client: &CoordinatorClient<Channel>,
+    request: v1::SubmitRequest,
+) -> JoinHandle<v1::SubmitReply> {
+    let (mut client, deadline) = (client.clone(), std::time::Instant::now() + TIMEOUT * 3);
+    tokio::spawn(async move {
+        loop {
+            match client.submit(request.clone()).await {
+                Ok(reply) => return reply.into_inner(),
+                Err(error) => assert!(
+                    !definite(&error) && std::time::Instant::now() < deadline,
+                    "{error}"
+                ),
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+}
+
+/// Records the metrics of this thread, without the coordinator's prefix in their names.
+pub(crate) fn record_metrics() -> TestMetrics {
+    TestMetrics::start("unanimo_coordinator_")
 }
 
 /// A connection to the admin service.

@@ -8,6 +8,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::{ParticipantId, TransactionId, Vote};
+use unanimo_harness::eventually;
 use unanimo_proto::v1::participant_server::{Participant, ParticipantServer};
 use unanimo_proto::v1::{self, prepare_reply};
 use unanimo_proto::{
@@ -19,7 +20,7 @@ use unanimo_transport::exchange::{
 };
 use unanimo_transport::{Acceptor, Credentials, Peer};
 
-use super::{TIMEOUT, TestCluster, eventually, free_port, listen, registration};
+use super::{TIMEOUT, TestCluster, free_port, listen, registration};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReceivedMessage {
