@@ -231,7 +231,8 @@ impl DriverState {
         if level < Level::HIGHEST {
             tracing::warn!(
                 %level,
-                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this version. `unanimo status` lists what is off until then"
+                "the cluster is at the level of an earlier version; run `unanimo upgrade finish` once all nodes run this \
+                 version. `unanimo status` lists what is off until then"
             );
         }
     }

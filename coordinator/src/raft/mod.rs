@@ -20,7 +20,7 @@
 //! it. That is the commit point of the transaction (R2).
 //!
 //! Each node then applies the entry to its [`table`], in log order. The [`state_machine`] does that with
-//! [`unanimo_core::table::apply`], which is deterministic, so all tables stay equal. It keeps the first
+//! [`unanimo_core::table::apply()`], which is deterministic, so all tables stay equal. It keeps the first
 //! decision of a transaction and ignores any later one (R1). Two leaders may therefore propose different
 //! decisions without harm, as long as each obeys the result of its proposal.
 //!

@@ -189,3 +189,43 @@ async fn a_participant_has_several_addresses_only_once_the_upgrade_is_finished()
     assert_eq!(*known().unwrap(), registering.registration);
     stop(&driver, &replica).await;
 }
+
+/// Data of the oldest release opens at the first level, and the cluster skips all levels in between.
+#[tokio::test]
+async fn a_cluster_at_the_first_level_refuses_later_features_until_the_upgrade_is_finished() {
+    let replica = start_at_first_level(60_000).await;
+    let driver = start_driver(&replica).await;
+    let lost = ClusterIdentity::from_u128(7);
+    let participant = "orders".parse().unwrap();
+    for (refusal, needed) in [
+        (
+            driver.set_window(60).await.unwrap_err().to_string(),
+            Level::SETTINGS,
+        ),
+        (
+            driver
+                .remove_participant(participant)
+                .await
+                .unwrap_err()
+                .to_string(),
+            Level::SETTINGS,
+        ),
+        (
+            driver.backup().await.map(drop).unwrap_err().to_string(),
+            Level::SETTINGS,
+        ),
+        (driver.audit_trail().await.unwrap_err().to_string(), Level::AUDIT),
+        (
+            driver.accept_participants_of(lost).await.unwrap_err().to_string(),
+            Level::RECOVERY,
+        ),
+    ] {
+        let expected =
+            format!("needs level {needed}, and the cluster is at level 0; run `unanimo upgrade finish`");
+        assert!(refusal.contains(&expected), "{refusal}");
+    }
+    assert_eq!(replica.settings(), None);
+    assert_eq!(driver.finish_upgrade().await.unwrap(), Level::HIGHEST);
+    assert!(driver.audit_trail().await.unwrap().is_empty());
+    stop(&driver, &replica).await;
+}
