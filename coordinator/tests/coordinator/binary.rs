@@ -59,6 +59,11 @@ impl Processes {
             let child = NodeProcess::start(&this.file(&format!("node{node}.toml")));
             this.nodes.push(child);
         }
+        // On a slow machine the first leader records the settings only after it has begun to lead. Until then
+        // the cluster has no audit trail, and a successor would first wait for all members.
+        wait_until_blocking("the identity of the cluster", || {
+            (0..3).all(|index| this.status(index).contains(", identity "))
+        });
         this
     }
 
@@ -255,9 +260,6 @@ fn a_node_can_be_replaced_by_a_new_one_under_a_new_id() {
     let mut cluster = Processes::start();
     let leader = cluster.leader();
     let lost = (leader + 1) % 3;
-    wait_until_blocking("the identity of the cluster", || {
-        cluster.status(lost).contains(", identity ")
-    });
     cluster.nodes[lost].kill();
     // The replacement node joins with a new id, certificate and data folder.
     let port = free_port();
