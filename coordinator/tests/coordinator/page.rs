@@ -16,14 +16,13 @@ use tonic::body::Body;
 use tower::ServiceExt as _;
 use unanimo_coordinator::LocalPage;
 use unanimo_core::Vote;
-use unanimo_harness::{Authority, eventually, wait_until_blocking};
+use unanimo_harness::{Authority, Chromium, eventually, wait_until_blocking};
 use unanimo_proto::v1;
 use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::lock_holder::Holder;
 use unanimo_transport::{Connector as _, TcpConnector, TlsConnector};
 
 use crate::binary::Processes;
-use crate::chromium::Chromium;
 use crate::cluster::{
     SHORT_ELECTION_MS, TestCluster, TestParticipant, new_transaction, submit_request, submit_until_decided,
 };

@@ -24,9 +24,11 @@ use unanimo_table::TableError;
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::{Acceptor, Clock, Connector, SystemClock, TlsConnector, certificate_refused};
 
-pub(crate) use crate::until::TIMEOUT;
 pub(crate) use joiner::{Joiner, joining, refused, refused_without_retry};
 pub(crate) use participant::{Behaviour, ReceivedMessage, TestParticipant};
+
+/// Timeout of single calls and waits in tests. Longer than a stall of the disk or the processor.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Retry budget for a scenario that a machine stall may spoil. It is exhausted once three minutes have passed
 /// and five attempts have failed.
