@@ -14,11 +14,9 @@ use unanimo_core::{
     ParticipantId, Position, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::v1;
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt,
-    SingleAddressRegistration, add_version, members_to_wire, receipts_to_wire, transaction_from_wire,
-    whole_milliseconds,
+    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt, add_version,
+    members_to_wire, receipts_to_wire, transaction_from_wire, v1, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
@@ -476,15 +474,6 @@ impl Client {
     /// Registers a participant with its address and its witness: the generation and journal position (R11).
     /// For participants. [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its
     /// data.
-    pub async fn register(
-        &self,
-        registering: &SingleAddressRegistration,
-        timeout: Duration,
-    ) -> Result<(), CallError> {
-        self.register_at(&registering.into(), timeout).await.map(drop)
-    }
-
-    /// As [`register`](Self::register). Returns the reply.
     #[doc(hidden)]
     pub async fn register_at(
         &self,

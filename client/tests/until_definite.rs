@@ -951,14 +951,15 @@ async fn queries_are_answered_retried_or_refused() {
         Some(Decision::Commit)
     );
     assert_eq!(client.outcome(transaction, TIMEOUT).await.unwrap(), None);
-    let registering = unanimo_proto::SingleAddressRegistration {
+    let registering = unanimo_proto::RegisterMessage {
         participant: "a".parse().unwrap(),
-        registration: unanimo_core::table::Registration {
-            address: "127.0.0.1:1".to_owned(),
+        registration: unanimo_core::table::RegistryEntry {
+            addresses: unanimo_core::table::Addresses::One("127.0.0.1:1".to_owned()),
             witness: Default::default(),
         },
+        purpose: unanimo_core::registration::RegistrationPurpose::Start,
     };
-    let error = client.register(&registering, TIMEOUT).await.unwrap_err();
+    let error = client.register_at(&registering, TIMEOUT).await.unwrap_err();
     assert!(
         matches!(
             error,

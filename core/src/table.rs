@@ -43,7 +43,7 @@ pub use horizon::Horizon;
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
 pub use key_slot::{Binding, HolderId, KeySlot};
 pub use record::{DecisionRecord, Witness};
-pub use registration::{Addresses, Registration, RegistryEntry};
+pub use registration::{Addresses, RegistryEntry};
 pub use revocation::{MAX_REVOKED, Revocation, may_revoke, revoked_until};
 pub use settings::{CATCH_UP, Level, Setting, Settings, max_time_step, retained_for, time_step};
 

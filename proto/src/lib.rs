@@ -21,16 +21,14 @@ pub use context::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context, HOLD_KEY,
     refuse_call,
 };
-#[allow(deprecated, reason = "exports the alias")]
-pub use convert::Registering;
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration,
     NumberedMessage, Outcome, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
-    PrepareMessage, PrepareVote, RegisterMessage, RegistrationReceipt, SingleAddressRegistration,
-    answers_from_wire, answers_to_wire, audit_entry_to_wire, calls_from_wire, calls_to_wire, check_cluster,
-    decode_members, encode_members, encode_names, error_from_wire, error_to_wire, known_members,
-    malformed_answer, members_from_wire, members_to_wire, operation_branches, receipts_from_wire,
-    receipts_to_wire, trace_from_wire, trace_to_wire, transaction_from_wire, whole_milliseconds,
+    PrepareMessage, PrepareVote, RegisterMessage, RegistrationReceipt, answers_from_wire, answers_to_wire,
+    audit_entry_to_wire, calls_from_wire, calls_to_wire, check_cluster, decode_members, encode_members,
+    encode_names, error_from_wire, error_to_wire, known_members, malformed_answer, members_from_wire,
+    members_to_wire, operation_branches, receipts_from_wire, receipts_to_wire, trace_from_wire,
+    trace_to_wire, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
     ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,

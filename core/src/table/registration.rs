@@ -21,16 +21,6 @@ pub struct RegistryEntry {
     pub witness: Witness,
 }
 
-/// The registration of a participant with a single process, as `Client::register` takes it. Its fields are
-/// part of the client's released interface.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Registration {
-    /// The address at which coordinators call the participant, as `host:port`.
-    pub address: String,
-    /// The participant's generation and journal position.
-    pub witness: Witness,
-}
-
 /// The addresses of a participant, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Addresses {

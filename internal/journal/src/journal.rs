@@ -89,22 +89,6 @@ impl Journal {
         }
     }
 
-    /// An alias of [`append_lingering`](Journal::append_lingering).
-    #[deprecated(note = "use `append_lingering`")]
-    pub fn append_patiently(
-        &self,
-        payload: impl Into<Bytes>,
-        durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
-    ) -> Result<Sequence, AppendError> {
-        self.append_lingering(payload, durable)
-    }
-
-    /// An alias of [`end_linger`](Journal::end_linger).
-    #[deprecated(note = "use `end_linger`")]
-    pub fn hurry(&self) {
-        self.end_linger();
-    }
-
     /// Appends a record that does not force a sync. The writer writes it soon and in order. It becomes
     /// durable with the next record that forces a sync, at the latest when the journal is closed.
     pub fn append_lazily(&self, payload: impl Into<Bytes>) -> Result<Sequence, AppendError> {

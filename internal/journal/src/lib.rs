@@ -69,25 +69,3 @@ pub use recovery::replay_hint::ReplayHint;
 pub use sequence::Sequence;
 pub use write::running_writer::{DiskExecutor, RunningWriter};
 pub use write::writer::{Step, Writer};
-
-/// Alias of [`JournalFailure`], for backward compatibility.
-#[deprecated(note = "use `JournalFailure`")]
-pub type Failed = JournalFailure;
-
-/// Alias of [`ReplayHint`], for backward compatibility.
-#[deprecated(note = "use `ReplayHint`")]
-pub type Known<'a> = ReplayHint<'a>;
-
-/// Alias of [`DeferredCheck`], for backward compatibility.
-#[deprecated(note = "use `DeferredCheck`")]
-pub type Unread = DeferredCheck;
-
-// Aliases for backward compatibility. They are re-exports, because a program cannot import variants through a
-// type alias.
-#[doc(hidden)]
-pub use inspect::FrameValidity as FrameStanding;
-#[doc(hidden)]
-pub use write::running_writer::DiskExecutor as Writing;
-
-/// Alias of [`UnsyncedLoss`], for backward compatibility.
-pub use UnsyncedLoss as Lose;

@@ -109,7 +109,3 @@ pub use sled_table::{OpenedTable, SledTable};
 pub use table::{Entry, Table};
 pub use write_back::WriteBackTable;
 pub use write_back::background_writer::{BackgroundWriter, WriteBackStep};
-
-/// Alias of [`OpenedTable`], for backward compatibility.
-#[deprecated(note = "use `OpenedTable`")]
-pub type Opened = OpenedTable;

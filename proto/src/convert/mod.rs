@@ -19,8 +19,7 @@ use unanimo_core::{
     CallNumberError, ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId,
 };
 
-use crate::v1;
-use crate::{ErrorReason, refusal};
+use crate::{ErrorReason, refusal, v1};
 
 pub use audit::audit_entry_to_wire;
 pub use decisions::{AbortMessage, CommitMessage};
@@ -30,16 +29,14 @@ pub use members::{
 };
 pub(crate) use members::{decode_names, encode_keys, names_from_wire};
 pub use outcome::Outcome;
-pub use participant_answers::{ParticipantAnswer, ParticipantReply, malformed_answer};
-pub use participant_answers::{answers_from_wire, answers_to_wire};
-pub use participant_calls::{ParticipantCall, ParticipantMessage};
-pub use participant_calls::{calls_from_wire, calls_to_wire};
+pub use participant_answers::{
+    ParticipantAnswer, ParticipantReply, answers_from_wire, answers_to_wire, malformed_answer,
+};
+pub use participant_calls::{ParticipantCall, ParticipantMessage, calls_from_wire, calls_to_wire};
 pub use prepare::{PrepareMessage, PrepareVote};
 pub use receipt::{receipts_from_wire, receipts_to_wire};
-#[allow(deprecated, reason = "exports the alias")]
-pub use register::Registering;
 pub(crate) use register::addresses_to_wire;
-pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt, SingleAddressRegistration};
+pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt};
 pub use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.

@@ -6,7 +6,7 @@ use thiserror::Error;
 use tonic::Status;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply};
-use unanimo_core::table::{Addresses, ClusterIdentity, Registration, RegistryEntry, Witness};
+use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_core::{Address, AddressError, ClusterId, Generation, ParticipantId, Position};
 
 use super::{MalformedMessage, participant_from_wire};
@@ -111,66 +111,6 @@ impl TryFrom<v1::RegisterRequest> for RegisterMessage {
             purpose: match message.purpose() {
                 Purpose::Unspecified => RegistrationPurpose::Start,
                 Purpose::Renewal => RegistrationPurpose::Renewal,
-            },
-        })
-    }
-}
-
-/// A [`RegisterMessage`] with a single address: the argument of `Client::register`. Its fields are part of
-/// the client's released interface.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SingleAddressRegistration {
-    /// The name to register under.
-    pub participant: ParticipantId,
-    /// The participant's address and its witness.
-    pub registration: Registration,
-}
-
-/// Alias of [`SingleAddressRegistration`], for backward compatibility.
-#[deprecated(note = "use `SingleAddressRegistration`")]
-pub type Registering = SingleAddressRegistration;
-
-impl SingleAddressRegistration {
-    /// Converts the message for the wire.
-    pub fn to_wire(&self, cluster: &ClusterId) -> v1::RegisterRequest {
-        RegisterMessage::from(self).to_wire(cluster)
-    }
-}
-
-impl From<&SingleAddressRegistration> for RegisterMessage {
-    fn from(message: &SingleAddressRegistration) -> Self {
-        Self {
-            participant: message.participant.clone(),
-            registration: RegistryEntry {
-                addresses: Addresses::One(message.registration.address.clone()),
-                witness: message.registration.witness,
-            },
-            purpose: RegistrationPurpose::Start,
-        }
-    }
-}
-
-/// Checks the address's length, but not its syntax. Coordinators parse a [`RegisterMessage`].
-impl TryFrom<v1::RegisterRequest> for SingleAddressRegistration {
-    type Error = MalformedMessage;
-
-    fn try_from(message: v1::RegisterRequest) -> Result<Self, MalformedMessage> {
-        let (field, expected, found) = ("address", Addresses::MAX_BYTES, message.address.len());
-        if found == 0 {
-            return Err(MalformedMessage::Missing { field });
-        }
-        if found > expected {
-            return Err(MalformedMessage::WrongLength {
-                field,
-                expected,
-                found,
-            });
-        }
-        Ok(Self {
-            participant: participant_from_wire(&message.participant)?,
-            registration: Registration {
-                witness: witness_of(&message),
-                address: message.address,
             },
         })
     }

@@ -25,8 +25,7 @@ use unanimo_proto::storage::{
 use unanimo_proto::{
     AbortMessage, CommitMessage, ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, Outcome,
     ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply, PrepareMessage, PrepareVote,
-    RegisterMessage, SingleAddressRegistration, decode_members, encode_members, encode_names,
-    receipts_from_wire, receipts_to_wire, v1,
+    RegisterMessage, decode_members, encode_members, encode_names, receipts_from_wire, receipts_to_wire, v1,
 };
 use unanimo_trace::TraceContext;
 
@@ -556,9 +555,7 @@ proptest! {
         let renewal = RegisterMessage { purpose: RegistrationPurpose::Renewal, ..registering.clone() };
         prop_assert_eq!(RegisterMessage::try_from(renewal.to_wire(&cluster)).unwrap(), renewal);
         let wire = registering.to_wire(&cluster);
-        prop_assert_eq!(RegisterMessage::try_from(wire.clone()).unwrap(), registering);
-        let single = SingleAddressRegistration::try_from(wire.clone()).map(|single| single.to_wire(&cluster));
-        prop_assert_eq!(single.ok(), wire.shared_addresses.is_empty().then_some(wire));
+        prop_assert_eq!(RegisterMessage::try_from(wire).unwrap(), registering);
     }
 
     #[test]
