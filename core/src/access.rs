@@ -2,7 +2,7 @@
 //! and with which names.
 //!
 //! A certificate contains one [`Principal`]: a URI that names a role in a cluster. This module has only the
-//! rules: `unanimo-proto` reads the certificates, and the services enforce the policy.
+//! rules: `unanimo-transport` reads the certificates, and the services enforce the policy.
 
 mod call;
 mod policy;

@@ -1,4 +1,45 @@
-//! State machine of a branch: the part of a transaction at one participant.
+//! The state machine of a branch: the part of a transaction at one participant.
+//!
+//! A [`Branch`] stands between the coordinator's messages, the service's resource manager and the
+//! participant's journal. In a commit without faults, a Prepare makes the resource manager do the work and
+//! take its *locks*: row locks, reserved amounts, or whatever else ensures that it can commit later. The
+//! branch writes a Prepared record, and votes Yes. On a Commit the resource manager applies the work, and the
+//! branch writes a Committed record and acknowledges.
+//!
+//! ```text
+//! Unknown ─► Preparing ─► Promising ─► Prepared ─► Committing ─► Recording ─► Finished
+//!    │           ▲                        │                                      ▲
+//!    ▼           │                        └──────► Aborting ─────────────────────┘
+//! Joining ─► Joined
+//! ```
+//!
+//! In an interactive transaction the application calls the service itself, so the work arrives ahead of the
+//! Prepare, and the branch begins with `Joining`.
+//!
+//! # R3: a Yes is a promise
+//!
+//! Once a Yes has left the process, the coordinator may commit. So the branch votes Yes only after its
+//! Prepared record is durable, and from then on only the decision releases its locks: no deadline does, and
+//! no restart. Before that point it may abort whenever it likes.
+//!
+//! # R4: No is remembered
+//!
+//! An Abort may overtake the Prepare of its transaction, and a Prepare may arrive again after a No. If the
+//! branch then did the work, it would take locks for a transaction that has already ended. So an aborted
+//! branch leaves a *tombstone*, which answers every later Prepare with No. The tombstone needs no forced
+//! write: a branch that loses it and promises after all is in doubt, inquires, and learns the decision.
+//!
+//! # R9: every message may be late, lost, repeated or reordered
+//!
+//! Each input is handled in each phase. A repeated Prepare gets the vote of the first, and a repeated
+//! decision another acknowledgement, without further effects. A message that no correct coordinator can send,
+//! such as a Commit for an aborted branch, is a [`Violation`]: the branch refuses it and changes nothing, and
+//! the driver raises an alarm.
+//!
+//! The application's own calls may be repeated, too. So they are numbered, and a branch promises only if it
+//! has exactly the calls that the initiator's [`Receipt`](crate::Receipt) lists.
+//!
+//! # Phases
 //!
 //! | Phase | Meaning | May it abort unilaterally? |
 //! |---|---|---|
@@ -11,7 +52,7 @@
 //! | `Promising` | the resource manager could commit; the Prepared record is not durable yet | yes |
 //! | `Prepared` | the record is durable: in doubt until the decision is known (R3) | **no** |
 //! | `Committing` | the decision is Commit; the resource manager applies it | – |
-//! | `Aborting` | the branch aborts; the resource manager releases its holds | – |
+//! | `Aborting` | the branch aborts; the resource manager releases its locks | – |
 //! | `Recording` | committed by the resource manager; the Committed record is not durable yet | – |
 //! | `Finished` | committed, aborted (a tombstone, R4) or read-only | – |
 
@@ -31,7 +72,7 @@ pub use phase::{Finish, Phase, Work};
 
 use crate::mutants::{self, Mutant};
 use crate::record::Contradiction;
-use crate::values::refusal::{ABORTED, EXPIRED, NEVER_SAW, OTHER_REQUEST, SUPERSEDED, TOO_LATE};
+use crate::vote::{ABORTED, EXPIRED, NEVER_SAW, OTHER_REQUEST, SUPERSEDED, TOO_LATE};
 use crate::{
     Decision, IgnoreReason, Prepared, Record, RequestHash, Timestamp, TransactionId, Violation, Vote,
 };
@@ -218,8 +259,8 @@ fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects)
     )
 }
 
-/// Emits the effects `then`, followed by a request to the resource manager to release its holds.
-fn release_holds(redo: Bytes, reason: &str, mut then: BranchEffects) -> Transition {
+/// Emits the effects `then`, followed by a request to the resource manager to release its locks.
+fn release_locks(redo: Bytes, reason: &str, mut then: BranchEffects) -> Transition {
     then.push(BranchEffect::Abort { redo: redo.clone() });
     let reason = reason.to_owned();
     (Phase::Aborting { redo, reason }, then)
@@ -241,7 +282,7 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
             ),
             // A Prepare without an operation reaches an unknown branch if a new leader requests the vote
             // again, or if a crash has lost joined work. The tombstone keeps a delayed original Prepare from
-            // taking holds (R4, R6).
+            // taking locks (R4, R6).
             None => finish_aborted(
                 transaction,
                 NEVER_SAW,
@@ -334,9 +375,9 @@ fn handle_resolution(
         }
         (Phase::Preparing(request), Resolution::Yes { redo }) => {
             if now >= request.deadline {
-                // No Yes was sent, so the branch may still abort, which is cheaper than keeping the holds
+                // No Yes was sent, so the branch may still abort, which is cheaper than keeping the locks
                 // until the decision.
-                return release_holds(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
+                return release_locks(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
             }
             promise(transaction, request, redo, now)
         }
@@ -354,7 +395,7 @@ fn handle_resolution(
             finish_aborted(transaction, &reason, smallvec![vote])
         }
         (Phase::Preparing(_), Resolution::NoWithHolds { reason, redo }) => {
-            release_holds(redo, &reason, smallvec![BranchEffect::Vote(no(&reason))])
+            release_locks(redo, &reason, smallvec![BranchEffect::Vote(no(&reason))])
         }
         (Phase::Preparing(request), Resolution::Promised(promise)) => {
             let vote = shared_yes(&request, promise.prepared.request_hash);
@@ -370,15 +411,15 @@ fn handle_resolution(
         }
         // Only the decision may release a promise, and the Abort that cancelled this branch is that decision.
         (Phase::Cancelling, Resolution::Promised(promise)) => {
-            release_holds(promise.prepared.redo, ABORTED, BranchEffects::new())
+            release_locks(promise.prepared.redo, ABORTED, BranchEffects::new())
         }
         (Phase::Cancelling, Resolution::Committed { request_hash }) => refuse(
             Phase::Finished(Finish::Committed { request_hash }),
             Violation::AbortOfCommitted,
         ),
-        // The holds must be released before the Abort is acknowledged.
+        // The locks must be released before the Abort is acknowledged.
         (Phase::Cancelling, Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. }) => {
-            release_holds(redo, ABORTED, BranchEffects::new())
+            release_locks(redo, ABORTED, BranchEffects::new())
         }
         (Phase::Cancelling, Resolution::ReadOnly | Resolution::No { .. }) => {
             finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge])
@@ -477,13 +518,13 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
         // (R4).
         Phase::Unknown => finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge]),
         // Pending Prepares get a No immediately; the Abort is acknowledged once the resource manager has
-        // released its holds.
+        // released its locks.
         Phase::Preparing(_) => (Phase::Cancelling, smallvec![BranchEffect::Vote(no(ABORTED))]),
         Phase::Promising(prepared) => {
             let vote = BranchEffect::Vote(no(ABORTED));
-            release_holds(prepared.redo, ABORTED, smallvec![vote])
+            release_locks(prepared.redo, ABORTED, smallvec![vote])
         }
-        Phase::Prepared(prepared) => release_holds(prepared.redo, ABORTED, BranchEffects::new()),
+        Phase::Prepared(prepared) => release_locks(prepared.redo, ABORTED, BranchEffects::new()),
         Phase::Joining { done, .. } => join::abort_unfinished(done),
         Phase::Joined { work, .. } => join::abort(transaction, work),
         Phase::Cancelling | Phase::Interrupted { .. } | Phase::Aborting { .. } => {

@@ -38,7 +38,13 @@ pub enum LastRefusal {
     Expired,
 }
 
-/// The conclusion from a call without an answer.
+/// What a client may conclude from a call that ends without an outcome (R13).
+///
+/// The client retries until it has the decision, is refused permanently, or runs out of time. In the last two
+/// cases its error must say whether the transaction may have taken effect. Silence never proves an abort. Nor
+/// does a temporary refusal, because a proxy may have delivered another copy of the request. So an error is
+/// *definite* only if no attempt can have started the transaction. That depends on how far the attempts got
+/// ([`Reach`]), on the [`LastRefusal`], and on whether there may have been an [`EarlierCall`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallEnd {
     /// The call was refused, and has started nothing.

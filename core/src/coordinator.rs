@@ -1,15 +1,63 @@
-//! Rules of a coordinator node around its [`Transaction`](crate::Transaction)s. The node's driver and all
-//! simulations call these functions, and execute the returned steps.
+//! The rules by which a coordinator node answers calls, around its [`Transaction`](crate::Transaction)s.
 //!
-//! [`Node`] is the state that the rules read: the node's applied table, active transactions, clocks and
-//! limits. A node's replica may lag, so a rule whose result depends on the latest state requests a read
-//! barrier first.
+//! When a call arrives, the node has to choose: answer from the [table](crate::table), join a transaction
+//! that it is running, start one, or refuse. Each kind of call has a function here that makes this choice,
+//! such as [`commit`](commit()), [`abort`], [`outcome`] and [`inquire`]. It reads a [`Node`], which is the
+//! node's table, active transactions, clocks and limits, and returns the next step. The node's driver and all
+//! simulations execute these steps.
+//!
+//! A node's replica may lag, and a leader may have been deposed without knowing it. A decision that it finds
+//! is final all the same, but the *absence* of something proves little. A rule that depends on an absence
+//! returns `ReadBarrier`: the driver confirms with Raft that the node leads and has applied all earlier
+//! entries, and calls the rule again with [`Freshness::Confirmed`].
+//!
+//! # R5: presumed abort is recorded first
+//!
+//! A member in doubt [inquires](inquire) about its transaction, and the leader may have no record of it. In
+//! classic presumed abort, the answer would be Abort. Here an earlier leader may have collected all votes,
+//! and the initiator's retry may be about to ask for them again. So a missing record proves nothing: the
+//! leader answers Abort only after the table has recorded an abort. The one exception is a closed id, under
+//! which nothing can be decided any more (R7).
+//!
+//! # R6: takeover adopts
+//!
+//! Nor does the leader abort a transaction merely because its predecessor died. Every Prepare names all
+//! members, each promise stores that list, and each inquiry repeats it. So a leader that is asked about an
+//! undecided transaction, which it is not running, [adopts](InquiryStep::Adopt) it: it asks all members for
+//! their votes again. If all have promised, the transaction commits.
+//!
+//! A cluster that was restored from a backup may lack decisions that members have applied. It records an
+//! abort for such a transaction only if the votes [prove it](check_decision), and otherwise waits for an
+//! [operator](resolve).
+//!
+//! # R8: no correctness from clocks
+//!
+//! A wrong clock may abort a transaction early or keep a record for longer, but never splits an outcome.
+//! Messages carry the time that remains, so the clocks of two machines are not compared for a deadline.
+//! Forgetting (R7) follows *cluster time*, which the leader [advances](ClusterClock) in the table: never past
+//! the clocks of a majority, and hardly faster than its own monotonic clock. So no jump of a wall clock
+//! closes an id early.
+//!
+//! # R12: a repeated request has the same outcome
+//!
+//! An initiator that gets no answer sends its request again, perhaps to another leader. The record of a
+//! decision has the hash of its request, so [`commit`](commit()) answers the same request with the same
+//! decision, and refuses a different one under that id.
+//!
+//! An initiator that cannot store an id sends an idempotency key. The leader [binds](bind_key) the key to an
+//! id in the table before it contacts any member, so every later leader finds the only transaction that may
+//! have been started under the key.
+//!
+//! # R14: bounded everything
+//!
+//! A request is checked against the node's [`Limits`] before it starts, and an id that lies too far in the
+//! future is refused, because its record would be kept for too long. The drivers bound what they own:
+//! transactions in flight, queues and backoff.
 
 mod answer;
-mod audit_clock;
+mod audit;
 mod cluster_time;
 mod commit;
-mod failure_quota;
 mod idempotency_key;
 mod inquiry;
 mod lost_decision;
@@ -17,27 +65,25 @@ mod new_id;
 mod refusal;
 #[cfg(test)]
 mod tests;
-mod vote;
 
 pub use answer::{AnswerWhen, MAX_APPLIED_WAIT, applied_wait, unapplied};
-pub use audit_clock::AuditClock;
-pub use cluster_time::{ClusterClock, WallClocks, check_age};
+pub use audit::{AuditClock, FailureQuota};
+use cluster_time::check_age;
+pub use cluster_time::{ClusterClock, WallClocks};
 pub use commit::{
     AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit, outcome,
     recorded_answer,
 };
-pub use failure_quota::FailureQuota;
 pub use idempotency_key::{KeyStep, bind_key, resolve_key};
 pub use inquiry::{InquiryStep, check_inquirer, inquire, known_decision};
 pub use lost_decision::{InquiredRequest, ResolveStep, check_decision, may_have_lost, resolve};
 pub use new_id::{IdClocks, ReplicationLag};
 pub use refusal::Refusal;
-pub use vote::{OtherGeneration, other_generation};
 
 use std::time::Duration;
 
-use crate::table::View;
-use crate::{Limits, Members, ParticipantId, Timestamp, TransactionId};
+use crate::table::{View, Witness};
+use crate::{Generation, Limits, Members, ParticipantId, Timestamp, TransactionId};
 
 /// The state of a node that the rules read.
 pub trait Node {
@@ -90,4 +136,34 @@ fn unknown(participant: &ParticipantId) -> Refusal {
     Refusal::UnknownParticipant {
         participant: participant.clone(),
     }
+}
+
+/// Why a vote does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OtherGeneration {
+    /// The generation of the vote.
+    pub voted: Generation,
+    /// The generation in the member's registration.
+    pub registered: Generation,
+}
+
+/// Detects a vote from a generation other than the registered one (R11). The leader ignores such votes and
+/// requests them again: a promise of an earlier generation may be lost, and a generation that has not
+/// registered may run from an old copy of the data.
+pub fn other_generation<V: View>(
+    table: &V,
+    participant: &ParticipantId,
+    vote: Option<Witness>,
+) -> Result<Option<OtherGeneration>, V::Error> {
+    let (
+        Some(Witness {
+            generation: voted, ..
+        }),
+        Some(known),
+    ) = (vote, table.witness(participant)?)
+    else {
+        return Ok(None);
+    };
+    let registered = known.generation;
+    Ok((voted != registered).then_some(OtherGeneration { voted, registered }))
 }

@@ -70,7 +70,7 @@ impl AbortReason {
     pub fn may_succeed_later(&self) -> bool {
         match self {
             Self::VotedNo { reason, .. } => {
-                reason.starts_with(BUSY) || reason == "busy" || crate::values::refusal::is_transient(reason)
+                reason.starts_with(BUSY) || reason == "busy" || crate::vote::is_transient(reason)
             }
             Self::DeadlinePassed { .. } => true,
             // The abort was requested, or its cause is unknown.

@@ -4,6 +4,8 @@
 //! A hold has a time to live, after which its service may release it. A transaction takes over holds by
 //! promising them. A promised hold does not expire: only the transaction's decision ends it (R3). After an
 //! abort the customer keeps the holds.
+//!
+//! A hold differs from the locks of a [branch](crate::branch), which begin and end with one transaction.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

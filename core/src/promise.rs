@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::values::refusal::OTHER_REQUEST;
+use crate::vote::OTHER_REQUEST;
 use crate::{Members, ParticipantId, Vote};
 
 /// The state of a promise, which the participant reports in a Yes.
@@ -51,7 +51,7 @@ impl PromiseReports {
     }
 
     /// Whether a member knows that the decision is Commit.
-    pub fn prove_commit(&self) -> bool {
+    pub(crate) fn prove_commit(&self) -> bool {
         self.0
             .values()
             .any(|report| *report == PromiseReport::State(PromiseState::Committed))
@@ -59,7 +59,7 @@ impl PromiseReports {
 
     /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have
     /// inquired about the transaction.
-    pub fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
+    pub(crate) fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
         // The lost cluster may have committed the other request, and a record of this one would keep that
         // request's members in doubt.
         if self

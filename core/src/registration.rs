@@ -1,8 +1,35 @@
-//! The leader's reply to a `Register`, and what the participant may conclude from it (R11).
+//! How a participant proves to its cluster that it has lost no promise (R11).
 //!
-//! The [decision table](crate::table) refuses any position below the highest that it has recorded. A refused
-//! call either comes from an old copy of the data or was overtaken by a vote. Only the participant's journal
-//! can distinguish the two cases.
+//! A participant may be started from a backup, from an empty folder, or on a standby that missed the last
+//! writes. Its journal then looks sound, but lacks promises and commits that the cluster relies on. The
+//! participant cannot notice that by itself, so the cluster remembers how far the journal has reached.
+//!
+//! # R11: identity checks and fencing
+//!
+//! Each start begins a new [`Generation`](crate::Generation), and each record has a [`Position`] in the
+//! journal. The pair is a [`Witness`]. A Yes and the acknowledgement of a commit carry one, and the [decision
+//! table](crate::table) keeps the highest for each participant. Three checks follow.
+//!
+//! 1. At each start the participant *registers* its addresses, its new generation, and [the end of its
+//!    journal](crate::RegistrationPosition). The table refuses a lower generation or a lower position than it
+//!    has seen, because such a journal lacks records.
+//! 2. The table does not know the position of a promise whose transaction is undecided, so a copy that lacks
+//!    only that promise is registered. Therefore a vote counts only [in the registered
+//!    generation](crate::coordinator::other_generation), and the table refuses a Commit if a voter has
+//!    registered again since its Yes. The leader asks for that vote again, and the copy answers No.
+//! 3. A cluster can lose its data, too, and form again under its old name. So each cluster has a random
+//!    [identity](crate::table::ClusterIdentity), which a participant stores before its first promise. It
+//!    refuses coordinators with another one.
+//!
+//! A copy with a complete journal passes these checks. [`succession`](crate::succession) keeps it from
+//! displacing a participant that is still running.
+//!
+//! # What a refusal proves
+//!
+//! A running participant renews its registration, and one of its own votes may overtake that call and raise
+//! the position in the table. So a refused call either comes from an old copy, or is merely late. Only the
+//! participant's journal can tell the two apart. This module has the leader's [`RegistrationReply`], and the
+//! [verdict](RegistrationReply::verdict) that the participant reaches by comparing it with its journal.
 
 use std::cmp::Ordering;
 

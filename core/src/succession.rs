@@ -1,12 +1,24 @@
-//! Decides when a new generation of a participant may replace the registered one.
+//! When a new generation of a participant may replace the registered one.
 //!
-//! A copy of a participant's data, such as a database dump in a staging environment, starts with a higher
-//! generation and a complete journal, so the decision table would register it, and fence the original. So the
-//! leader first probes the registered addresses, and the new generation waits while a process of the
-//! registered one answers and can write to its database.
+//! Suppose that somebody loads a dump of the production database into a staging environment, and starts the
+//! service there with the production settings. That copy has a complete journal and begins a higher
+//! generation, so it passes the checks of [registration](crate::registration). The table would register it,
+//! the original's votes would stop counting, and production's transactions would go to staging.
 //!
-//! This protects availability, and depends on timeouts. Safety rests on R11 alone: the votes of only one
-//! generation count.
+//! The registration alone does not differ from that of an ordinary restart. The difference is that the
+//! original still runs. So before the leader records a higher generation, it probes the registered addresses:
+//!
+//! | The probes find | The new generation |
+//! |---|---|
+//! | a process of the registered generation that can write | waits for as long as that lasts |
+//! | no such process, but an address that does not answer | waits 5 s, or 30 s from the last answer |
+//! | only closed ports, errors, or processes that cannot write | is registered |
+//!
+//! It does not wait for a silent address if another registered address already runs the new generation, as
+//! after a restart of a shared database. An operator can [admit](Succession::admit) a generation that waits.
+//!
+//! This protects availability, and depends on timeouts. Safety rests on R11 alone: whichever generation is
+//! registered, only its votes count.
 
 use std::time::Duration;
 

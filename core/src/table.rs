@@ -1,30 +1,56 @@
-//! The replicated decision table: a write-once register for each transaction (R1), the registrations of
-//! participants, the watermark below which transactions are closed (R7), the bindings of idempotency keys
-//! (R12), the settings of the cluster, the audit trail, and the revoked certificates.
+//! The decision table: the replicated state of a cluster.
 //!
-//! Every replica applies the same [`Command`]s in the same order with [`apply`], and so has the same table.
-//! Commands are idempotent and monotone: a replica that restarts from an older durable state replays the log
-//! over it, and ends in the same table. This relies on the order of the leaders' proposals: they propose an
-//! acknowledgement only after its decision, a `Forget` only after the watermark has passed the transaction,
-//! and a `Bind` or `Release` only if the table allows it.
+//! Every coordinator node has a replica of the table. A leader changes it by proposing a [`Command`] to Raft,
+//! and every replica passes the same commands, in the same order, to [`apply`]. That function reads the table
+//! through a [`View`], and returns the [`Change`]s to store, so the replicas on disk and the
+//! [`DecisionTable`] in memory share all rules.
+//!
+//! The table has a [`DecisionRecord`] for each decided transaction, a [`RegistryEntry`] for each participant
+//! ([R11](crate::registration)), and a [`Binding`] for each idempotency key ([R12](crate::coordinator)). It
+//! also has the cluster's [`Horizon`], [`Settings`], audit trail and revoked certificates.
+//!
+//! # R1: one decision
+//!
+//! Several decisions may be proposed for one transaction: by a deposed leader and its successor, or by a
+//! leader that has all votes while the initiator asks for an abort. So each record is a write-once register.
+//! The first [`Decide`](Command::Decide) that is applied wins, and every later one gets the stored decision
+//! as its result. The entry of that first command in Raft's log is the transaction's commit point.
+//!
+//! # R7: retention
+//!
+//! The table cannot keep every record for ever. But if it merely dropped one, a late retry would find the id
+//! undecided, and run the transaction again. So ids begin with a timestamp, and the table has a *watermark*
+//! that follows cluster time at the distance of the retention window. An id below the watermark is *closed*:
+//! the table accepts no decision for it.
+//!
+//! A record [may be forgotten](DecisionRecord::may_be_forgotten) once its id is closed and it has been kept
+//! for a whole window. A commit also stays until every member has acknowledged it. So a member that is still
+//! in doubt about a closed id without a record can be told to abort. An initiator that asks about such an id
+//! is told that the outcome has expired, because it may have been a commit.
+//!
+//! # Replay
+//!
+//! A replica that restarts from an older durable state replays the log over it, and must end with the same
+//! table. So commands are idempotent and monotone. This relies on the order of the leaders' proposals: they
+//! propose an acknowledgement only after its decision, a `Forget` only after the watermark has passed the
+//! transaction, and a `Bind` or `Release` only if the table allows it.
 //!
 //! Replicas never replay an entry over the effects of *later* entries. Such a replay could change the table
 //! in two cases. If two requests bound one key concurrently and the first transaction was then forgotten, the
 //! replay would bind the key to the refused request. The replay would also restore a revocation that an
 //! operator has undone, or that the limit refused.
+//!
+//! During an upgrade, replicas of two versions apply the same log. So each change of [`apply`] waits for a
+//! [`Level`], which the cluster reaches when all its nodes support it.
 
 mod audit;
-mod audit_trail;
 mod binding;
 mod command;
-mod horizon;
 mod identity;
-mod key_slot;
 mod merge;
 mod record;
 mod registration;
 mod revocation;
-mod revocation_list;
 mod settings;
 
 use std::cmp::Ordering;
@@ -35,17 +61,16 @@ use crate::access::SerialNumber;
 use crate::mutants::{self, Mutant};
 use crate::{Members, ParticipantId, Timestamp, TransactionId};
 
-pub use audit::{AuditEntry, AuditId, CommandOutcome};
-pub use audit_trail::AUDIT_TRAIL_LENGTH;
+pub use audit::{AUDIT_TRAIL_LENGTH, AuditEntry, AuditId, CommandOutcome};
+pub use binding::{Binding, HolderId, KeySlot};
 pub(crate) use binding::{Lookup, look_up};
 pub use command::{Change, Command, CommandResult, Proposal};
-pub use horizon::Horizon;
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
-pub use key_slot::{Binding, HolderId, KeySlot};
-pub use record::{DecisionRecord, Witness};
+pub use record::{DecisionRecord, Horizon, Witness};
 pub use registration::{Addresses, RegistryEntry};
-pub use revocation::{MAX_REVOKED, Revocation, may_revoke, revoked_until};
-pub use settings::{CATCH_UP, Level, Setting, Settings, max_time_step, retained_for, time_step};
+pub use revocation::{Revocation, may_revoke, revoked_until};
+pub(crate) use settings::{CATCH_UP, max_time_step};
+pub use settings::{Level, Setting, Settings, retained_for, time_step};
 
 /// Read access to a table, in memory or on disk.
 pub trait View {
@@ -109,9 +134,9 @@ pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, Comma
         Command::Unregister { participant } => unregister(view, participant),
         Command::Audit(entry) => {
             let known = view.audited(entry.outcome())?;
-            Ok((audit_trail::add(&known, entry), CommandResult::Audited))
+            Ok((audit::add(&known, entry), CommandResult::Audited))
         }
-        Command::Revoke { serial, revocation } => revocation_list::revoke(view, serial, revocation),
+        Command::Revoke { serial, revocation } => revocation::revoke(view, serial, revocation),
     }
 }
 

@@ -1,8 +1,40 @@
-//! State machine of a transaction at the coordinator.
+//! The state machine of one transaction at the coordinator.
 //!
-//! The driver runs one [`Transaction`] for each id, on the leader only. That is an optimization: if two
-//! leaders run the same id, the decision table accepts a single decision (R1), and members only get decisions
-//! from the table (R2). So a leader may crash, stall or be deposed at any step.
+//! The leader keeps a [`Transaction`] in memory for each id that it runs. The transaction passes through four
+//! [phases](TransactionPhase):
+//!
+//! ```text
+//! Preparing ──────────► Deciding ──────────► Completing ──────────► Ended
+//!           last Yes,            the table              last
+//!           a No, or             has a                  acknowledgement
+//!           the deadline         decision
+//! ```
+//!
+//! While it is *preparing*, it asks all members for their votes at once. When the last one has voted Yes or
+//! ReadOnly, it proposes Commit. After a No, at the deadline, or at the initiator's request, it proposes
+//! Abort. While it is *completing*, it delivers the decision until each member has acknowledged it. A member
+//! that voted ReadOnly has nothing to finish, and gets no decision.
+//!
+//! # R2: the decision is recorded before anybody hears of it
+//!
+//! A proposal is not a decision. The leader may have been deposed without knowing it, and its successor may
+//! have decided the same id differently. So in *deciding* the transaction tells nobody what it has proposed.
+//! It waits for the [decision table](crate::table), and continues with the decision that it finds there, even
+//! if that is the opposite of its proposal.
+//!
+//! That is why the state in this module need not be durable, and why leaders need no lease. If two leaders
+//! run the same id, the table accepts one decision (R1), and both deliver that one. A leader may crash, stall
+//! or be deposed at any step. Its successor [resumes](Transaction::resumed) a decided transaction from the
+//! table, and [adopts](Transaction::adopted) an undecided one by asking for the votes again (R6).
+//!
+//! # R9: late and repeated inputs
+//!
+//! The driver retries its calls, so a vote or an acknowledgement may arrive twice, or after its phase has
+//! ended. Such an input changes nothing, and yields [`TransactionEffect::Ignored`] with the reason. The
+//! deadline bounds only the voting: once proposed, a decision may be recorded, so no timer withdraws it.
+//!
+//! One input leads backwards. If a member has restarted between its Yes and the recording of the Commit, the
+//! table refuses the proposal (R11), and the transaction returns to *preparing* to ask that member again.
 
 use std::collections::BTreeMap;
 use std::fmt;

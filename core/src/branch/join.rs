@@ -10,11 +10,11 @@
 use smallvec::smallvec;
 
 use super::{
-    BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition, Work,
+    BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition,
+    Work, finish_aborted, ignore, no, release_locks,
 };
-use super::{finish_aborted, ignore, no, release_holds};
 use crate::mutants::{self, Mutant};
-use crate::values::refusal::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE};
+use crate::vote::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE};
 use crate::{IgnoreReason, OperationId, Receipt, RequestHash, Timestamp, TransactionId, Vote};
 
 const UNFINISHED: &str = "an operation was still running when the commit was requested";
@@ -26,15 +26,15 @@ fn refused(reason: &str) -> JoinAnswer {
     }
 }
 
-/// Aborts the branch, which has not voted Yes: releases its holds, if any, and also emits the effects `then`.
+/// Aborts the branch, which has not voted Yes: releases its locks, if any, and also emits the effects `then`.
 fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEffects) -> Transition {
     match work {
         Work::Read => finish_aborted(transaction, reason, then),
-        Work::Held { redo } => release_holds(redo, reason, then),
+        Work::Held { redo } => release_locks(redo, reason, then),
     }
 }
 
-/// Abandons a running operation. Its holds are released once the resource manager has finished it.
+/// Abandons a running operation. Its locks are released once the resource manager has finished it.
 fn interrupt(done: Option<Work>, reason: &str, mut then: BranchEffects) -> Transition {
     let reason = reason.to_owned();
     then.insert(0, BranchEffect::AnswerPendingJoin(refused(&reason)));
@@ -102,7 +102,7 @@ pub(super) fn join(
         Phase::Unknown => joining(request, None, None, BranchEffect::Join(operation)),
         Phase::Joined { work, receipt, .. } => {
             let effect = match &work {
-                // The earlier operations only read, so there are no holds to extend, and this operation
+                // The earlier operations only read, so there are no locks to extend, and this operation
                 // starts like a first one.
                 Work::Read => BranchEffect::Join(operation),
                 Work::Held { redo } => BranchEffect::Extend {
@@ -212,7 +212,7 @@ pub(super) fn prepare_unfinished(done: Option<Work>) -> Transition {
     interrupt(done, UNFINISHED, smallvec![BranchEffect::Vote(no(UNFINISHED))])
 }
 
-/// Handles a Prepare for joined work by requesting the resource manager's vote on its holds. Read-only work
+/// Handles a Prepare for joined work by requesting the resource manager's vote on its locks. Read-only work
 /// needs no such vote.
 pub(super) fn prepare(
     transaction: TransactionId,

@@ -89,23 +89,23 @@ pub struct SharedPromise {
 /// The answer of the resource manager to an operation, or to the request for its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Resolution {
-    /// The resource manager has taken its holds, and can commit with this redo data, even after a restart.
+    /// The resource manager has taken its locks, and can commit with this redo data, even after a restart.
     Yes {
         /// Opaque; passed back with commit, abort and restore.
         redo: Bytes,
     },
     /// The operation only read, and its locks are released.
     ReadOnly,
-    /// Refused, without holds.
+    /// Refused, without locks.
     No {
         /// Why the vote is No.
         reason: String,
     },
-    /// The resource manager votes No after it has taken holds, which have to be released.
+    /// The resource manager votes No after it has taken locks, which have to be released.
     NoWithHolds {
         /// Why the vote is No.
         reason: String,
-        /// The redo data of the holds.
+        /// The redo data of the locks.
         redo: Bytes,
     },
     /// The promise is durable in a journal that several processes of the participant share. Another process
@@ -169,22 +169,22 @@ pub type BranchEffects = SmallVec<[BranchEffect; 1]>;
 /// An effect for the driver, to be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum BranchEffect {
-    /// Pass the operation to the resource manager and, if that takes holds, request its vote; continue with
+    /// Pass the operation to the resource manager and, if that takes locks, request its vote; continue with
     /// [`BranchInput::Resolved`].
     Prepare(Operation),
-    /// Pass the resource manager an operation of an interactive branch with no holds yet; continue with
+    /// Pass the resource manager an operation of an interactive branch with no locks yet; continue with
     /// [`BranchInput::Resolved`]. The vote is requested later.
     Join(Operation),
-    /// As `Join`, for a further operation of a transaction that has holds.
+    /// As `Join`, for a further operation of a transaction that has locks.
     Extend {
-        /// The redo data of the current holds.
+        /// The redo data of the current locks.
         redo: Bytes,
         /// The payload to add to the held work.
         operation: Operation,
     },
     /// Request the resource manager's vote on joined work; continue with [`BranchInput::Resolved`].
     RequestVote {
-        /// The redo data of the current holds.
+        /// The redo data of the current locks.
         redo: Bytes,
     },
     /// Answer the earlier `Join` call, whose operation the resource manager was running.
@@ -205,9 +205,9 @@ pub enum BranchEffect {
         /// The redo data of the promise.
         redo: Bytes,
     },
-    /// Have the resource manager release its holds; continue with [`BranchInput::Applied`].
+    /// Have the resource manager release its locks; continue with [`BranchInput::Applied`].
     Abort {
-        /// The redo data of the holds.
+        /// The redo data of the locks.
         redo: Bytes,
     },
     /// Acknowledge all pending deliveries of the decision, including the current input if it is one.

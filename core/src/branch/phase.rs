@@ -10,9 +10,9 @@ use crate::{Prepared, Receipt, RequestHash, Timestamp};
 /// Work that the resource manager has done for a branch before its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Work {
-    /// Reads only, without holds.
+    /// Reads only, without locks.
     Read,
-    /// Work with holds.
+    /// Work with locks.
     Held {
         /// The redo data of the resource manager.
         redo: Bytes,
@@ -39,7 +39,7 @@ pub enum Finish {
     },
 }
 
-/// The phases of a branch. The table at the top of `branch.rs` explains them.
+/// The phases of a branch. The [module](crate::branch#phases) explains them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Phase {
     /// The participant knows nothing of the transaction.
@@ -79,9 +79,9 @@ pub enum Phase {
     Prepared(Prepared),
     /// The resource manager commits.
     Committing(Prepared),
-    /// The resource manager releases its holds.
+    /// The resource manager releases its locks.
     Aborting {
-        /// The redo data of the holds.
+        /// The redo data of the locks.
         redo: Bytes,
         /// The reason for the No to a late Prepare.
         reason: String,

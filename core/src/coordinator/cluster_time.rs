@@ -138,7 +138,7 @@ fn next_time(known: Timestamp, low: Timestamp, elapsed: Duration, window: Durati
 
 /// Checks the id of a transaction that has no record. Refuses an id that is closed, or whose timestamp is so
 /// far ahead that its record would be retained for too long.
-pub fn check_age(
+pub(crate) fn check_age(
     transaction: TransactionId,
     horizon: Horizon,
     tolerance: Duration,

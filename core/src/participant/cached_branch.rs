@@ -5,11 +5,10 @@
 //! that another process has promised or committed. A promise or commit in memory may be missing from a
 //! database that has failed over.
 
-use super::repeated_yes::repeats_yes;
-use super::shared_vote::is_inherited;
+use super::vote::{is_inherited, repeats_yes};
 use crate::mutants::{self, Mutant};
 use crate::table::ClusterIdentity;
-use crate::values::refusal::ABORTED;
+use crate::vote::ABORTED;
 use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Finish, Generation, Timestamp, Vote};
 
 /// A branch in the memory of a process, with the origin of its state.
@@ -101,7 +100,7 @@ pub(super) fn is_unresolved(phase: &BranchPhase) -> bool {
 }
 
 /// Whether the branch's answer to this input could contradict another process.
-pub fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp) -> bool {
+fn may_contradict_peer(branch: &Branch, input: &BranchInput, now: Timestamp) -> bool {
     if branch.promise_state().is_some() {
         return false;
     }

@@ -5,7 +5,7 @@
 //! after it has read the journal: a cluster that replaces a lost one takes these votes as proof that the
 //! member has not committed.
 
-use crate::values::refusal::CLOSED;
+use crate::vote::CLOSED;
 use crate::{RequestHash, Resolution, SharedPromise, Timestamp, Vote};
 
 /// The state of a transaction in a shared journal, as one read has found it.
@@ -36,7 +36,7 @@ pub enum JournaledBranch {
 
 impl JournaledBranch {
     /// Whether the journal would refuse a new promise.
-    pub fn precludes_promise(&self) -> bool {
+    pub(crate) fn precludes_promise(&self) -> bool {
         match self {
             Self::Promised(_) | Self::Unreadable | Self::Committed { .. } | Self::Closed => true,
             Self::Nothing | Self::Held { .. } | Self::Unprepared(_) => false,
@@ -61,7 +61,7 @@ impl JournaledBranch {
     /// Yes since.
     pub fn overrule(self, own: Resolution) -> Resolution {
         match self {
-            // A branch with holds still has to release them.
+            // A branch with locks still has to release them.
             Self::Closed => own,
             found => found.into_resolution().unwrap_or(own),
         }

@@ -7,7 +7,7 @@
 
 use super::cached_branch::{Replacement, is_unresolved};
 use super::journaled_branch::JournaledBranch;
-use super::shared_vote::is_inherited;
+use super::vote::is_inherited;
 use crate::table::ClusterIdentity;
 use crate::{Branch, BranchInput, BranchPhase, Finish, SharedPromise};
 
@@ -103,7 +103,7 @@ pub enum Adoption {
     /// The journal is read again: the branch can take over the promise once this process's call of the
     /// resource manager has returned.
     BackOff,
-    /// The promise is [inherited](is_inherited), so the vote waits until no other process is applying the
+    /// The promise is inherited from a lost cluster, so the vote waits until no other process is applying the
     /// lost cluster's decision.
     AskPeers,
 }

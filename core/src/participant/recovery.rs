@@ -76,7 +76,7 @@ impl Recovery {
 }
 
 impl RecoveredBranch {
-    /// The redo data of a branch in doubt; otherwise `None`. The resource manager restores its holds from
+    /// The redo data of a branch in doubt; otherwise `None`. The resource manager restores its locks from
     /// this data before the participant serves requests (R3).
     pub fn redo_to_restore(&self) -> Option<&Bytes> {
         let promise = self.branch.in_doubt()?;

@@ -1,6 +1,7 @@
-//! Entries of the table: decision records, and the witnesses of participants (R11).
+//! What the table knows of transactions: their decision records (R1), the horizon below which they are closed
+//! (R7, R8), and the witnesses that their votes and acknowledgements carry (R11).
 
-use super::{Horizon, Settings};
+use super::Settings;
 use crate::mutants::{self, Mutant};
 use crate::{Decision, Generation, Members, Position, RequestHash, Timestamp, TransactionId};
 
@@ -88,6 +89,47 @@ impl Witness {
         Self {
             generation: self.generation.max(other.generation),
             position: self.position.max(other.position),
+        }
+    }
+}
+
+/// Cluster time and watermark (R7), which only rise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Horizon {
+    /// Cluster time. It never advances past a majority's clocks, and runs at most
+    /// 1/64 faster than the leaders' monotonic clocks, so no wall clock can make
+    /// it jump (R8).
+    pub time: Timestamp,
+    /// Transactions with smaller ids are closed: the table accepts no decision for them, and forgets records
+    /// that no member needs.
+    pub watermark: TransactionId,
+}
+
+impl Horizon {
+    /// Whether the transaction is closed.
+    pub fn has_closed(&self, transaction: TransactionId) -> bool {
+        transaction < self.watermark
+    }
+
+    /// The watermark for messages to participants; none before the cluster has a time.
+    pub fn known_watermark(self) -> Option<TransactionId> {
+        (self != Self::default()).then_some(self.watermark)
+    }
+
+    pub(super) fn highest(self, other: Self) -> Self {
+        Self {
+            time: self.time.max(other.time),
+            watermark: self.watermark.max(other.watermark),
+        }
+    }
+}
+
+impl Default for Horizon {
+    fn default() -> Self {
+        let time = Timestamp::default();
+        Self {
+            time,
+            watermark: TransactionId::first_at(time),
         }
     }
 }

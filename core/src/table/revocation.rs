@@ -1,13 +1,14 @@
-//! Certificate revocation.
+//! The list of revoked certificates: its entries, its limits, and the command that changes it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::{Change, CommandResult, Level, View, has_reached};
 use crate::Timestamp;
 use crate::access::SerialNumber;
 
 /// Maximum number of revoked certificates that have not expired. Each node reads the list every second.
-pub const MAX_REVOKED: usize = 1000;
+const MAX_REVOKED: usize = 1000;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The longest validity of a certificate that `unanimo cert` issues.
@@ -39,6 +40,36 @@ pub fn revoked_until(expires: Option<Timestamp>, now: Timestamp) -> Timestamp {
 pub fn may_revoke(revoked: &BTreeMap<SerialNumber, Revocation>, by: Option<&SerialNumber>) -> bool {
     let own = revoked.values().filter(|known| known.by.as_ref() == by);
     revoked.len() + own.count() < MAX_REVOKED
+}
+
+pub(super) fn revoke<V: View>(
+    view: &V,
+    serial: &SerialNumber,
+    revocation: &Revocation,
+) -> Result<(Vec<Change>, CommandResult), V::Error> {
+    let revoked = view.revoked()?;
+    let (known, expires) = (revoked.get(serial), revocation.expires);
+    // An expiry at the epoch undoes the revocation.
+    if expires == Timestamp::default() {
+        let undone = known.map(|_| Change::RevocationEnded(serial.clone()));
+        return Ok((undone.into_iter().collect(), CommandResult::Revoked));
+    }
+    // Nodes refuse an expired certificate anyway, and a replayed log entry must not restore its revocation.
+    let has_expired = expires <= view.horizon()?.time;
+    if has_expired || known.is_some_and(|known| known.expires >= expires) {
+        return Ok((Vec::new(), CommandResult::Revoked));
+    }
+    let mut by = None;
+    if has_reached(view, Level::OWNERSHIP)? {
+        by.clone_from(&revocation.by);
+        // Repeats the leader's quota check, because several revocations may be in flight.
+        if known.is_none() && !may_revoke(&revoked, by.as_ref()) {
+            let revoked = revoked.len();
+            return Ok((Vec::new(), CommandResult::TooManyRevoked { revoked }));
+        }
+    }
+    let change = Change::Revoked(serial.clone(), Revocation { expires, by });
+    Ok((vec![change], CommandResult::Revoked))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::mutants::{self, Mutant};
 use crate::{Timestamp, TransactionId};
 
 /// To catch up, cluster time may run faster than clocks by 1/`CATCH_UP` of the elapsed time.
-pub const CATCH_UP: u32 = 64;
+pub(crate) const CATCH_UP: u32 = 64;
 
 /// Version of the replicated protocol. Each level includes the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -221,7 +221,7 @@ pub fn time_step(window: Duration) -> Duration {
 
 /// Maximum step of cluster time. A record gets the time of the preceding step, so its timestamp may be early
 /// by this much.
-pub fn max_time_step(window: Duration) -> Duration {
+pub(crate) fn max_time_step(window: Duration) -> Duration {
     time_step(window) * 2
 }
 

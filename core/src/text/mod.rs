@@ -1,10 +1,7 @@
-//! Parsing and formatting of text: addresses, paths, secrets, PEM files, error chains, abbreviations, and
-//! output to a terminal.
+//! Parsers and formatters that all crates share: addresses, operators' files, error chains and untrusted
+//! text. They are no part of the protocol, and are here because every crate depends on this one.
 
-pub(crate) mod abbreviation;
 pub(crate) mod address;
 pub(crate) mod error_chain;
-pub(crate) mod path;
-pub(crate) mod pem;
-pub(crate) mod secret;
-pub(crate) mod terminal;
+pub(crate) mod files;
+pub(crate) mod untrusted;

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::name::Name;
 use crate::Timestamp;
-use crate::text::abbreviation::abbreviate;
+use crate::text::untrusted::abbreviate;
 
 /// Maximum length of a name in bytes. Short, because every message and decision record contains names.
 const MAX_NAME_BYTES: usize = 64;

@@ -5,8 +5,6 @@ pub(crate) mod id;
 pub(crate) mod key;
 pub(crate) mod members;
 pub(crate) mod name;
-pub(crate) mod operation;
 pub(crate) mod receipt;
-pub(crate) mod refusal;
 pub(crate) mod request;
 pub(crate) mod time;

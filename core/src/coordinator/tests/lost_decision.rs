@@ -9,7 +9,7 @@ use crate::coordinator::{
 };
 use crate::promise::PromiseReport;
 use crate::table::{ClusterIdentity, Command, Horizon, Level, Predecessors, Proposal, Setting, Settings};
-use crate::values::refusal::OTHER_REQUEST;
+use crate::vote::OTHER_REQUEST;
 use crate::{
     AbortReason, Decision, Members, ParticipantId, PromiseReports, PromiseState, Request, RequestHash,
     Timestamp, Transaction, TransactionEffect, TransactionId, TransactionInput, Vote,

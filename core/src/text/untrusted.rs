@@ -1,4 +1,5 @@
-//! Escapes untrusted text, which could otherwise forge or hide lines on a terminal.
+//! Text from other processes, made fit for messages, records and terminals. Unbounded, it could fill them;
+//! unescaped, it could forge or hide lines.
 
 /// Whether a terminal may interpret the character instead of showing it: control characters, line separators,
 /// and bidirectional formatting characters.
@@ -28,6 +29,14 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
+/// The first `characters` characters of `text`, followed by an ellipsis if the text has more.
+pub fn abbreviate(text: &str, characters: usize) -> String {
+    match text.char_indices().nth(characters) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -37,5 +46,18 @@ mod tests {
         let text = "Zoë\r\n\t\u{1b}[31m\u{9b}2J\u{202e}";
         assert_eq!(in_one_line(text), "Zoë    [31m 2J ");
         assert_eq!(printable(text), "Zoë\\u000d\n\t\\u001b[31m\\u009b2J\\u202e");
+    }
+
+    #[test]
+    fn only_a_text_above_the_limit_gets_an_ellipsis() {
+        for (text, characters, expected) in [
+            ("", 0, ""),
+            ("abc", 3, "abc"),
+            ("abcd", 3, "abc…"),
+            ("äää", 3, "äää"),
+            ("ääää", 3, "äää…"),
+        ] {
+            assert_eq!(abbreviate(text, characters), expected);
+        }
     }
 }

@@ -1,7 +1,8 @@
-//! Paths in files, variables and options, where no shell expands them.
+//! The paths and files that an operator supplies: data folders, PEM files and secrets.
 //!
-//! A program takes `~/unanimo` for a folder named `~` in its working directory. Started from elsewhere, it
-//! finds no data there, and begins as if it were new.
+//! No shell expands a path in a file, a variable or an option. A program would take `~/unanimo` for a folder
+//! named `~` in its working directory. Started from elsewhere, it would find no data there, and begin as if
+//! it were new. So such paths are refused. What editors add to a file, such as a byte order mark, is removed.
 
 use std::path::Path;
 
@@ -40,6 +41,20 @@ pub fn check_expanded(path: &Path) -> Result<(), UnexpandedPath> {
     Err(UnexpandedPath { path, sign })
 }
 
+/// Starts each block on its own line. Parsers silently skip a block whose `BEGIN` marker does not start a
+/// line: after a byte order mark, or in files concatenated without a newline.
+pub fn normalize_pem(content: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(content)
+        .replace('\u{feff}', "\n")
+        .replace("----------BEGIN ", "-----\n-----BEGIN ")
+        .into_bytes()
+}
+
+/// Strips the characters that editors add to a secret file: a byte order mark, and trailing white space.
+pub fn trim_secret(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_ascii_end()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +77,13 @@ mod tests {
         }
         for path in ["", "a", "/var/lib/a", "./~/a", "/a/~b", "a~", "/mnt/c$/a", "/a$"] {
             assert!(is_accepted(path), "{path}");
+        }
+    }
+
+    #[test]
+    fn only_bom_and_trailing_space_are_trimmed() {
+        for text in [" pä ss", " pä ss\n", " pä ss \r\n\r\n", "\u{feff} pä ss\r\n"] {
+            assert_eq!(trim_secret(text), " pä ss", "{text:?}");
         }
     }
 }
