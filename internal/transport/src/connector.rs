@@ -1,19 +1,22 @@
-//! The interface for outgoing connections, and its implementation over TCP.
+//! The calling side: the interface for outgoing connections, its implementation in plain text, and the errors
+//! for addresses that cannot be called.
 
+use std::fmt;
 use std::sync::Arc;
 
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
+use thiserror::Error;
 use tokio::net::TcpStream;
 use tonic::ConnectError;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt as _, service_fn};
-use unanimo_core::{Address, ParticipantId};
+use unanimo_core::{Address, AddressError, ParticipantId};
 use unanimo_dial::resolve_host;
 
-use super::{BadAddress, Credentials, Keepalive, PlainTextRefused};
+use crate::{Credentials, Keepalive};
 
 /// Creates channels to addresses. Injected, so that the same code runs on real sockets and in a simulated
 /// network.
@@ -136,6 +139,44 @@ pub(super) async fn connect_tcp(endpoint: &Endpoint) -> Result<TcpStream, BoxErr
     tcp.set_connect_timeout(endpoint.get_connect_timeout());
     Ok(tcp.oneshot(endpoint.uri().clone()).await?.into_inner())
 }
+
+/// An address that cannot be used to connect.
+#[derive(Debug, Error)]
+#[error("{reason}")]
+pub struct BadAddress {
+    /// The given address, shortened if it is malformed.
+    pub address: String,
+    /// The error, which includes the address.
+    reason: String,
+}
+
+impl BadAddress {
+    /// The address cannot be parsed.
+    pub fn new(error: AddressError) -> Self {
+        Self {
+            address: error.address().to_owned(),
+            reason: error.to_string(),
+        }
+    }
+
+    /// The address is valid but cannot be used here, for this reason.
+    pub fn unusable(address: &str, reason: impl fmt::Display) -> Self {
+        Self {
+            address: address.to_owned(),
+            reason: format!("cannot connect to {address}: {reason}"),
+        }
+    }
+}
+
+/// The refusal of plain text between machines, with both remedies. Nodes, clients, participants and commands
+/// share it.
+#[derive(Clone, Copy, Debug, Error)]
+#[error(
+    "plain text beyond loopback is refused. Use certificates (docs/operations/deploy.md), or set allow_plain_text (for commands: \
+     --allow-plain-text). In plain text any program on the network can use and change the cluster, and all applications share their \
+     idempotency keys, so each must give its keys a prefix of its own"
+)]
+pub struct PlainTextRefused;
 
 #[cfg(test)]
 mod tests {

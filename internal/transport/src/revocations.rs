@@ -13,10 +13,10 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
 use unanimo_core::access::SerialNumber;
-
-use crate::Connector;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::{GetRevocationsReply, GetRevocationsRequest};
+
+use crate::Connector;
 
 /// How often a caller that is in use should [`learn`] the list.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(30);

@@ -84,7 +84,7 @@ impl RoleTable {
     /// # Errors
     ///
     /// The errors of [`insert`](Self::insert).
-    pub fn of_names<'a>(
+    pub(crate) fn of_names<'a>(
         cluster: ClusterId,
         names: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, BadEntry> {

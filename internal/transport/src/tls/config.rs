@@ -14,8 +14,7 @@ use unanimo_dial::explanation::explain_refusal;
 use unanimo_dial::pem::check_key;
 
 use super::files::{CredentialsError, Files};
-use super::revocation_list::RevocationList;
-use super::verifier::{Side, Verifier};
+use super::verifier::{RevocationList, Side, Verifier};
 use crate::certificate::{Certificate, RoleTable};
 
 /// HTTP/2, the only protocol of gRPC.

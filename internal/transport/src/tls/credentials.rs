@@ -1,12 +1,11 @@
 //! Loads the certificate of this process, and reloads it when its files change.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
-use std::thread;
 use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, thread};
 
 use rustls::pki_types::CertificateDer;
 use unanimo_core::ClusterId;
@@ -16,8 +15,7 @@ use unanimo_dial::explanation::explain_refusal;
 use super::admission::{Admission, Admissions};
 use super::config::TlsConfig;
 use super::files::{CredentialsError, Files, Fingerprint};
-use super::revocation_list::RevocationList;
-use super::verifier::Side;
+use super::verifier::{RevocationList, Side};
 use crate::certificate::RoleTable;
 
 /// How often the files are read. A change takes effect once two consecutive reads agree, because the files

@@ -18,7 +18,7 @@ use super::config::TlsConfig;
 use super::credentials::Credentials;
 use super::socket::{BytesSentAhead, Socket, TlsSocket};
 use super::verifier::Side;
-use crate::connection::PREFACE;
+use crate::server::connection::PREFACE;
 
 /// First byte of a TLS connection: the record type "handshake". HTTP/2 starts with `P`.
 const HANDSHAKE_RECORD: u8 = 22;

@@ -10,7 +10,6 @@ mod connector;
 mod credentials;
 mod files;
 mod handshake;
-mod revocation_list;
 mod socket;
 mod tls_servers;
 mod verifier;

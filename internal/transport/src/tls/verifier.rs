@@ -1,6 +1,7 @@
-//! Verifies the certificates of peers.
+//! Verifies the certificates of peers, against the trusted authorities and the cluster's revocation list.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, verify_server_cert_signed_by_trust_anchor};
@@ -14,9 +15,8 @@ use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
     SignatureScheme,
 };
-use unanimo_core::access::Principal;
+use unanimo_core::access::{Principal, SerialNumber};
 
-use super::revocation_list::RevocationList;
 use crate::certificate::{Certificate, RoleTable};
 
 /// The role of a peer in the handshake.
@@ -181,5 +181,34 @@ impl ClientCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.clients.supported_verify_schemes()
+    }
+}
+
+/// The certificates that are refused although their authority is trusted. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RevocationList {
+    serials: Arc<RwLock<BTreeSet<SerialNumber>>>,
+}
+
+impl RevocationList {
+    pub(super) fn contains(&self, certificate: &Certificate) -> bool {
+        let serials = self.serials.read().unwrap_or_else(PoisonError::into_inner);
+        serials.contains(certificate.serial())
+    }
+
+    pub(super) fn get(&self) -> BTreeSet<SerialNumber> {
+        self.serials
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
+    /// Returns whether the list has changed.
+    pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
+        if *self.serials.read().unwrap_or_else(PoisonError::into_inner) == serials {
+            return false;
+        }
+        *self.serials.write().unwrap_or_else(PoisonError::into_inner) = serials;
+        true
     }
 }

@@ -7,10 +7,11 @@ use futures::Stream;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::transport::server::Connected as _;
+use unanimo_trace::FailureLog;
 
-use super::log_limiter::LogLimiter;
-use super::tls::{HandshakeError, accept};
-use super::{Acceptor, Connection, Credentials, PlainText, Socket};
+use super::{Acceptor, LOG_INTERVAL};
+use crate::tls::{HandshakeError, accept};
+use crate::{Connection, Credentials, PlainText, Socket};
 
 impl Acceptor {
     /// The connections as a stream, for a tonic server, in plain text.
@@ -19,7 +20,7 @@ impl Acceptor {
     }
 
     /// As [`incoming`](Self::incoming). With credentials, clients may use TLS or plain text;
-    /// [`Peer`](super::Peer) has the principal of a client with TLS.
+    /// [`Peer`](crate::Peer) has the principal of a client with TLS.
     pub fn incoming_with(
         self,
         credentials: Option<Credentials>,
@@ -32,7 +33,7 @@ impl Acceptor {
             acceptor,
             credentials,
             handshakes: JoinSet::new(),
-            refusal_log: LogLimiter::default(),
+            refusal_log: FailureLog::once_per(LOG_INTERVAL),
         };
         futures::stream::unfold(start, |mut this| async move {
             let connection = this.next().await;
@@ -47,7 +48,7 @@ struct IncomingConnections {
     /// Handshakes run concurrently, so that a slow client does not delay the others. They count towards the
     /// acceptor's limit.
     handshakes: JoinSet<Result<Connection<Socket>, HandshakeFailure>>,
-    refusal_log: LogLimiter,
+    refusal_log: FailureLog,
 }
 
 struct HandshakeFailure {
@@ -76,15 +77,15 @@ impl IncomingConnections {
         }
     }
 
-    fn note_refused(&mut self, HandshakeFailure { peer, error }: &HandshakeFailure) {
+    fn note_refused(&self, HandshakeFailure { peer, error }: &HandshakeFailure) {
         if let Some(credentials) = &self.credentials {
             credentials.note_refused_peer();
         }
         // Port scans and TCP health checks send nothing.
         if matches!(error, HandshakeError::Closed | HandshakeError::Io(_)) {
             tracing::debug!(?peer, %error, "connection ended before its first call");
-        } else if let Some(times) = self.refusal_log.record() {
-            tracing::warn!(?peer, %error, times, "TLS handshake failed");
+        } else if let Some(omitted) = self.refusal_log.admit() {
+            tracing::warn!(?peer, %error, times = omitted + 1, "TLS handshake failed");
         }
     }
 }

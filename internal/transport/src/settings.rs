@@ -1,13 +1,16 @@
-//! Settings of HTTP/2 and TCP, for both ends of a connection.
+//! The settings that both ends of a connection share: keep-alive for HTTP/2 and TCP, and the limit on message
+//! sizes.
 
 use std::time::Duration;
 
+use prost::Message;
+use thiserror::Error;
 use tonic::transport::{Endpoint, Server};
 use tower::layer::util::{Identity, Stack};
 use unanimo_core::Address;
 use unanimo_core::mutants::{self, Mutant};
 
-use super::{ArrivalLayer, BadAddress, DeadlineLayer, PeerLayer};
+use crate::{ArrivalLayer, BadAddress, DeadlineLayer, PeerLayer};
 
 /// Maximum number of concurrent calls on one connection; further calls wait in the client. tonic's default is
 /// unlimited.
@@ -98,4 +101,23 @@ impl Keepalive {
             .layer(PeerLayer)
             .layer(ArrivalLayer::default())
     }
+}
+
+/// Maximum message size: gRPC's usual 4 MiB. Larger data is sent in chunks.
+pub const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Refuses a message over the limit before it is sent. Otherwise the transport fails the call, and its
+/// outcome is unknown.
+pub fn check_size(message: &impl Message) -> Result<(), TooLarge> {
+    match message.encoded_len() {
+        ..=MAX_MESSAGE_BYTES => Ok(()),
+        bytes => Err(TooLarge { bytes }),
+    }
+}
+
+/// A message is over the limit. Definite: it was not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("the message would have {bytes} bytes, the limit is {MAX_MESSAGE_BYTES}; it was not sent")]
+pub struct TooLarge {
+    bytes: usize,
 }

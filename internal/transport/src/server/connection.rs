@@ -14,7 +14,7 @@ use unanimo_core::access::RoleKind;
 use super::connection_slots::ConnectionSlot;
 
 /// The HTTP/2 preface, which every client sends first.
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const PREFACE_BYTES: usize = PREFACE.len();
 /// Deadline for the TLS handshake and the preface. Clients begin as soon as they are connected.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -201,7 +201,7 @@ mod tests {
     use tokio::time::{Instant, timeout};
 
     use super::*;
-    use crate::connection_slots::ConnectionSlots;
+    use crate::server::connection_slots::ConnectionSlots;
 
     fn connected() -> (DuplexStream, Connection<DuplexStream>) {
         let (client, server) = duplex(1024);

@@ -12,8 +12,9 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use unanimo_trace::FailureLog;
 
-use super::log_limiter::LogLimiter;
+use super::LOG_INTERVAL;
 
 /// One address may always have this many unfinished connections, even on a server with a low limit: browsers
 /// preconnect.
@@ -34,6 +35,7 @@ pub(super) struct ConnectionSlots {
     /// Slots that only nodes may keep after the handshake.
     for_nodes: usize,
     taken: Mutex<SlotUsage>,
+    refusal_log: FailureLog,
 }
 
 #[derive(Debug, Default)]
@@ -42,7 +44,6 @@ struct SlotUsage {
     /// Slots of peers other than nodes, after their handshake.
     others: usize,
     by_address: HashMap<IpAddr, Share>,
-    refusal_log: LogLimiter,
 }
 
 /// The slots that one address holds, not counting those of nodes.
@@ -83,6 +84,7 @@ impl ConnectionSlots {
             limit,
             for_nodes,
             taken: Mutex::default(),
+            refusal_log: FailureLog::once_per(LOG_INTERVAL),
         })
     }
 
@@ -112,13 +114,12 @@ impl ConnectionSlots {
         })
     }
 
-    fn note_refusal(&self, mut taken: MutexGuard<'_, SlotUsage>, peer: SocketAddr, scope: &str) {
+    fn note_refusal(&self, taken: MutexGuard<'_, SlotUsage>, peer: SocketAddr, scope: &str) {
         REFUSED.fetch_add(1, Ordering::Relaxed);
-        let due = taken.refusal_log.record();
         drop(taken);
-        if let Some(times) = due {
+        if let Some(omitted) = self.refusal_log.admit() {
             tracing::warn!(
-                %peer, times, limit = self.limit,
+                %peer, times = omitted + 1, limit = self.limit,
                 "connection refused: too many are open{scope}. The connection limit of a gRPC port depends on the limit of file \
                  descriptors (ulimit -n, LimitNOFILE= of systemd)"
             );

@@ -1,21 +1,44 @@
-//! The accept loop of every server, with a connection limit and a backoff after resource errors.
+//! The serving side: from an accepted socket to a request that is ready for its handler.
+//!
+//! A port is open to peers that have proven nothing yet, and that may be slow or broken. So each stage bounds
+//! what a peer can occupy before the next one begins (R14):
+//!
+//! 1. The [`Acceptor`] in this file accepts a socket if [`connection_slots`] has room for its address.
+//! 2. [`incoming`] runs the TLS handshake, and [`connection`] closes the socket if that or the HTTP/2 preface
+//!    takes too long.
+//! 3. Three tower layers see each request: [`deadline`] enforces the caller's deadline, [`peer`] identifies
+//!    the caller, and [`arrival`] bounds the time and memory of a message that is still arriving.
+
+pub(crate) mod arrival;
+pub(crate) mod connection;
+pub(crate) mod connection_slots;
+pub(crate) mod deadline;
+mod incoming;
+pub(crate) mod peer;
+#[cfg(feature = "reflection")]
+pub(crate) mod reflection;
+mod unfinished_message;
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{Backlog, listen};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
+use unanimo_trace::FailureLog;
 
-use super::connection_slots::ConnectionSlots;
-use super::log_limiter::LogLimiter;
-use super::{Connection, PlainText, descriptor_limit};
+use self::connection_slots::ConnectionSlots;
+use crate::{Connection, PlainText};
 
 /// Backoff after a failed accept, for example when file descriptors have run out. The connection stays in the
 /// queue, so an immediate retry would spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// A server logs each kind of refusal once in this interval, because any peer can cause refusals.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Accepts the connections of one server.
 ///
@@ -26,8 +49,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct Acceptor {
     listener: TcpListener,
     slots: Arc<ConnectionSlots>,
-    pub(super) plain_text: PlainText,
-    error_log: LogLimiter,
+    plain_text: PlainText,
+    error_log: FailureLog,
 }
 
 impl Acceptor {
@@ -46,7 +69,7 @@ impl Acceptor {
             listener,
             slots: ConnectionSlots::new(connections),
             plain_text: PlainText::Allowed,
-            error_log: LogLimiter::default(),
+            error_log: FailureLog::once_per(LOG_INTERVAL),
         }
     }
 
@@ -59,7 +82,7 @@ impl Acceptor {
     }
 
     /// Reserves connection slots for nodes. Requires certificates, by which peers prove that they are nodes.
-    pub(super) fn with_slots_for_nodes(self) -> Self {
+    fn with_slots_for_nodes(self) -> Self {
         let slots = ConnectionSlots::with_reserved_slots(self.slots.limit());
         Self { slots, ..self }
     }
@@ -75,9 +98,9 @@ impl Acceptor {
                 }
                 Err(error) if is_connection_error(&error) => {}
                 Err(error) => {
-                    if let Some(times) = self.error_log.record() {
+                    if let Some(omitted) = self.error_log.admit() {
                         tracing::error!(
-                            %error, times,
+                            %error, times = omitted + 1,
                             "cannot accept connections; open connections are not affected. If file descriptors have run out, \
                              raise their limit (ulimit -n, LimitNOFILE= of systemd)"
                         );
@@ -102,4 +125,24 @@ fn is_connection_error(error: &io::Error) -> bool {
         error.kind(),
         io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
     )
+}
+
+/// Raises the process's limit of file descriptors to the hard limit (`ulimit -Hn`), and returns the new
+/// limit. The usual soft limit of 1,024 is too low for a server with many connections.
+///
+/// # Errors
+///
+/// The system refuses; the limit is unchanged.
+pub fn raise_descriptor_limit() -> io::Result<usize> {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    if soft < hard {
+        setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+    }
+    Ok(usize::try_from(hard).unwrap_or(usize::MAX))
+}
+
+/// The process's limit of file descriptors.
+pub fn descriptor_limit() -> usize {
+    // Fails only for an unknown resource.
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| usize::try_from(soft).unwrap_or(usize::MAX))
 }
