@@ -1,35 +1,72 @@
-//! The client of a cluster.
+//! The client of a cluster: its options, and the calls of an initiator.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tonic::{Request, Status};
-use unanimo_core::access::SerialNumber;
+use tonic::Status;
+use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::mutants::{self, Mutant};
-use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{
     AbortReason, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
-    ParticipantId, Position, Receipts, TransactionId,
+    ParticipantId, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::{
-    ErrorReason, Inquiry, InquiryAnswer, Outcome, RegisterMessage, RegistrationReceipt, add_version,
-    members_to_wire, receipts_to_wire, transaction_from_wire, v1, whole_milliseconds,
+    ErrorReason, Outcome, members_to_wire, receipts_to_wire, transaction_from_wire, v1, whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 
 use crate::attempts::Attempts;
-use crate::checks::{check_cluster, check_reply, check_request, malformed, too_large};
+use crate::messages::{check_cluster, check_reply, check_request, malformed, too_large};
 use crate::new_ids::{NEW_IDS, new_id};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
 use crate::retry_failure::with_commit_caveat;
 use crate::revocations::Revocations;
 use crate::warnings::Warnings;
-use crate::{Answer, CallError, ClientError, ClientOptions, CommitError, SubmitError};
+use crate::{Answer, CallError, ClientError, CommitError, SubmitError};
+
+/// Options of a client. Start from [`ClientOptions::new`] and change fields.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// The name of the cluster. Coordinators of other clusters refuse every call (R11).
+    pub cluster: ClusterId,
+    /// The coordinator nodes as `host:port`. One reachable node is enough.
+    pub coordinators: Vec<String>,
+    /// Timeout of one attempt, after which the client retries at another node with the same id. A retry does
+    /// not disturb a running transaction: both attempts get its outcome. The default of 3 s is longer than an
+    /// election, so that slow answers rarely cause retries.
+    pub attempt_timeout: Duration,
+    /// Initial backoff after a failed attempt, at least 1 ms. It doubles with each further failure.
+    pub first_pause: Duration,
+    /// Maximum backoff. Short, because a new leader is elected within about a second.
+    pub longest_pause: Duration,
+    /// Timeout of the voting phase, rounded up to milliseconds. None or zero selects the cluster's default
+    /// (`limits.voting_timeout_ms`). The cluster caps the value at `limits.longest_voting_timeout_ms`; the
+    /// client logs a warning the first time that happens.
+    pub voting_timeout: Option<Duration>,
+    /// When a submit or a commit returns. By default that is once the members have applied the commit, so
+    /// that it can be read. An application that does not read what it has just committed saves that wait with
+    /// [`AnswerWhen::Decided`].
+    pub answer_when: AnswerWhen,
+}
+
+impl ClientOptions {
+    /// Default options.
+    pub fn new(cluster: ClusterId, coordinators: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self {
+            cluster,
+            coordinators: coordinators.into_iter().map(Into::into).collect(),
+            attempt_timeout: Duration::from_secs(3),
+            first_pause: Duration::from_millis(10),
+            longest_pause: Duration::from_millis(250),
+            voting_timeout: None,
+            answer_when: AnswerWhen::Applied,
+        }
+    }
+}
 
 /// Names of the client's spans. Each span covers all attempts of a call.
 const SUBMIT: &str = "Coordinator/Submit";
@@ -39,7 +76,7 @@ const COMMIT: &str = "Coordinator/Commit";
 #[derive(Clone)]
 pub struct Client {
     options: Arc<ClientOptions>,
-    attempts: Attempts,
+    pub(crate) attempts: Attempts,
     warnings: Arc<Warnings>,
     /// The identity in the first reply that named one.
     pinned: Arc<OnceLock<ClusterIdentity>>,
@@ -444,80 +481,6 @@ impl Client {
             .retry_unary(timeout, request, call)
             .await
             .map_err(CallError::from)
-    }
-
-    /// Asks for the decisions of branches in doubt (R5). For participants.
-    pub async fn inquire(
-        &self,
-        participant: &ParticipantId,
-        inquiries: Vec<Inquiry>,
-        timeout: Duration,
-    ) -> Result<Vec<(TransactionId, InquiryAnswer)>, CallError> {
-        let request = v1::InquireRequest {
-            cluster: self.options.cluster.as_str().into(),
-            participant: participant.as_str().into(),
-            inquiries: inquiries.into_iter().map(Into::into).collect(),
-        };
-        check_size(&request).map_err(too_large)?;
-        let call = async |mut node: NodeClient, request| {
-            let reply: v1::InquireReply = node.inquire(request).await?.into_inner();
-            check_cluster(self.cluster(), &reply.cluster)?;
-            let answers: Result<Vec<_>, _> = reply.answers.into_iter().map(TryInto::try_into).collect();
-            answers.map_err(malformed)
-        };
-        self.attempts
-            .retry_unary(timeout, request, call)
-            .await
-            .map_err(CallError::from)
-    }
-
-    /// Registers a participant with its address and its witness: the generation and journal position (R11).
-    /// For participants. [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its
-    /// data.
-    #[doc(hidden)]
-    pub async fn register_at(
-        &self,
-        registering: &RegisterMessage,
-        timeout: Duration,
-    ) -> Result<RegistrationReceipt, CallError> {
-        let request = registering.to_wire(&self.options.cluster);
-        let call = async |mut node: NodeClient, mut request: Request<v1::RegisterRequest>| {
-            add_version(request.metadata_mut());
-            let reply: v1::RegisterReply = node.register(request).await?.into_inner();
-            check_cluster(self.cluster(), &reply.cluster)?;
-            let identity = match reply.identity.as_str() {
-                "" => None,
-                identity => Some(identity.parse::<ClusterIdentity>().map_err(malformed)?),
-            };
-            let revoked = reply.revoked.iter().map(|serial| serial.parse::<SerialNumber>());
-            let revoked = revoked.collect::<Result<BTreeSet<_>, _>>();
-            Ok(RegistrationReceipt {
-                identity,
-                revoked: revoked.map_err(malformed)?,
-                reply: match reply.later_position {
-                    0 => RegistrationReply::Accepted,
-                    later => RegistrationReply::LaterPosition(Position(later)),
-                },
-            })
-        };
-        self.attempts
-            .retry_unary(timeout, request, call)
-            .await
-            .map_err(CallError::from)
-    }
-
-    /// Whether the last answer of every node was that it belongs to another cluster. One such answer is not
-    /// enough, because that node may be misconfigured.
-    #[doc(hidden)]
-    pub fn reaches_only_other_clusters(&self) -> bool {
-        self.attempts.nodes.are_foreign()
-    }
-
-    /// Whether TLS prevents calls to every node: the node requires TLS, or one side has refused the other's
-    /// certificate.
-    #[doc(hidden)]
-    pub fn is_refused_by_all(&self) -> bool {
-        self.attempts.nodes.are_all_refused()
     }
 
     /// Pins the identity in a reply of this cluster, if it is the first one.

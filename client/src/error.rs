@@ -255,7 +255,7 @@ pub enum Doom {
     #[error(
         "participant {participant} released its work after {held:?} (ParticipantOptions::joined_for_at_most)"
     )]
-    LetGo {
+    WorkReleased {
         /// The participant that released its work.
         participant: ParticipantId,
         /// How long the participant held the work.

@@ -75,8 +75,8 @@ struct SharedTransaction {
 struct Progress {
     branches: BTreeMap<ParticipantId, Generation>,
     receipts: Receipts,
-    /// The hold that ends first. None if all holds last until the transaction's deadline.
-    earliest_hold: Option<Hold>,
+    /// The limit that ends first. None if all participants keep their work until the transaction's deadline.
+    earliest_limit: Option<JoinLimit>,
     calls_begun: u32,
     calls_in_flight: usize,
     doom: Option<Doom>,
@@ -86,7 +86,7 @@ struct Progress {
 
 /// A participant's time limit for holding its unprepared work, when that limit ends before the transaction's
 /// deadline.
-struct Hold {
+struct JoinLimit {
     participant: ParticipantId,
     time: Duration,
     ends: Instant,
@@ -191,7 +191,7 @@ impl InteractiveTransaction {
         let (participants, receipts) = {
             let mut progress = self.shared.lock();
             progress.ended = true;
-            progress.check_holds();
+            progress.check_join_limit();
             progress.doom(self.shared.remaining().is_none().then_some(Doom::DeadlinePassed));
             if progress.calls_in_flight > 0 {
                 let calls = progress.calls_in_flight;
@@ -300,10 +300,10 @@ impl SharedTransaction {
             Err(problem) => return progress.doom(Some(Doom::Unreported { problem })),
         };
         for report in reports {
-            if let Some(time) = hold_of(reply.headers()) {
+            if let Some(time) = join_limit_of(reply.headers()) {
                 self.warnings
-                    .log_hold_limit(self.transaction, &report.participant, time);
-                progress.note_hold(&report.participant, called, time);
+                    .log_join_limit(self.transaction, &report.participant, time);
+                progress.note_join_limit(&report.participant, called, time);
             }
             let doom = progress.note_report(report, error_status(reply));
             progress.doom(doom);
@@ -336,28 +336,32 @@ impl SharedTransaction {
 }
 
 impl Progress {
-    fn note_hold(&mut self, participant: &ParticipantId, called: Instant, time: Duration) {
+    fn note_join_limit(&mut self, participant: &ParticipantId, called: Instant, time: Duration) {
         let ends = called + time;
-        if self.earliest_hold.as_ref().is_some_and(|hold| hold.ends <= ends) {
+        if self
+            .earliest_limit
+            .as_ref()
+            .is_some_and(|limit| limit.ends <= ends)
+        {
             return;
         }
-        self.earliest_hold = Some(Hold {
+        self.earliest_limit = Some(JoinLimit {
             participant: participant.clone(),
             time,
             ends,
         });
     }
 
-    /// Marks the transaction as abort-only if a participant's hold has expired, because that participant has
+    /// Marks the transaction as abort-only if a participant's limit has passed, because that participant has
     /// released its work.
-    fn check_holds(&mut self) {
+    fn check_join_limit(&mut self) {
         let expired = self
-            .earliest_hold
+            .earliest_limit
             .as_ref()
-            .filter(|hold| hold.ends <= Instant::now());
-        let doom = expired.map(|hold| Doom::LetGo {
-            participant: hold.participant.clone(),
-            held: hold.time,
+            .filter(|limit| limit.ends <= Instant::now());
+        let doom = expired.map(|limit| Doom::WorkReleased {
+            participant: limit.participant.clone(),
+            held: limit.time,
         });
         self.doom(doom);
     }
@@ -422,8 +426,8 @@ fn error_status<R>(reply: &http::Response<R>) -> Option<String> {
     (code != Code::Ok).then(|| format!("gRPC status {code:?}"))
 }
 
-/// The participant's hold time, if it is shorter than the transaction's remaining time.
-fn hold_of(headers: &HeaderMap) -> Option<Duration> {
+/// How long the participant keeps joined work, if that is shorter than the transaction's remaining time.
+fn join_limit_of(headers: &HeaderMap) -> Option<Duration> {
     let milliseconds: u32 = headers.get(HOLD_KEY)?.to_str().ok()?.parse().ok()?;
     Some(Duration::from_millis(milliseconds.into()))
 }

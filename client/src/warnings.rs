@@ -14,8 +14,8 @@ use crate::CallError;
 #[derive(Default)]
 pub(crate) struct Warnings {
     has_logged_voting_limit: AtomicBool,
-    /// The participants whose hold limit has been logged.
-    hold_limits: Mutex<BTreeSet<ParticipantId>>,
+    /// The participants whose time limit for joined work has been logged.
+    join_limits: Mutex<BTreeSet<ParticipantId>>,
     failed_aborts: FailureLog,
 }
 
@@ -27,13 +27,13 @@ impl Warnings {
         }
     }
 
-    pub(crate) fn log_hold_limit(
+    pub(crate) fn log_join_limit(
         &self,
         transaction: TransactionId,
         participant: &ParticipantId,
         time: Duration,
     ) {
-        let mut logged = self.hold_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.join_limits.lock().unwrap_or_else(PoisonError::into_inner);
         if logged.insert(participant.clone()) {
             tracing::warn!(%transaction, %participant, ?time,
                 "participant releases its work before the transaction's deadline; shorten the timeout, or raise its joined_for_at_most");

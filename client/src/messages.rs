@@ -1,12 +1,49 @@
-//! Checks of requests and replies. The client refuses an oversized request before sending it. It never
-//! accepts a reply as an answer if the reply is malformed, or is about another cluster or transaction.
+//! Checks requests before they are sent, and turns replies into answers. The client refuses an oversized
+//! request itself. It never accepts a reply that is malformed, or is about another cluster or transaction.
 
 use tonic::Status;
-use unanimo_core::{ClusterId, Limits, TransactionId};
-use unanimo_proto::{ErrorReason, operation_branches, transaction_from_wire, v1};
+use unanimo_core::{ClusterId, Decision, Limits, Members, TransactionId};
+use unanimo_proto::{ErrorReason, Outcome, operation_branches, transaction_from_wire, v1};
 use unanimo_transport::{TooLarge, check_size};
 
 use crate::CallError;
+
+/// The outcome of a transaction, and where its effects can be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The transaction. Under an idempotency key, it is the one to which the key is bound.
+    pub transaction: TransactionId,
+    /// The final outcome.
+    pub decision: Decision,
+    /// The members that may not have applied the commit yet, so that a read there may miss it. Usually empty:
+    /// it names members that have not reported within a second. They apply the commit when they are back, and
+    /// hold its locks until then.
+    ///
+    /// After an [early answer](crate::AnswerWhen::Decided) it names all members, and after an abort none.
+    pub unapplied: Members,
+}
+
+impl Answer {
+    /// Reads the outcome in a reply. `members` returns all members of the transaction.
+    pub(crate) fn from_wire(
+        transaction: TransactionId,
+        outcome: Option<v1::Outcome>,
+        members: impl FnOnce() -> Members,
+    ) -> Result<Self, Status> {
+        let reported = outcome.as_ref().map_or(Ok(None), v1::Outcome::unapplied);
+        let Outcome(decision) = Outcome::try_from(outcome).map_err(malformed)?;
+        let unapplied = match decision {
+            Decision::Commit => reported.map_err(malformed)?.unwrap_or_else(members),
+            Decision::Abort(_) => Members::new(),
+        };
+        Ok(Self {
+            transaction,
+            decision,
+            unapplied,
+        })
+    }
+}
 
 pub(crate) fn check_cluster(expected: &ClusterId, claimed: &str) -> Result<(), Status> {
     if claimed == expected.as_str() {
