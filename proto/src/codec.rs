@@ -1,4 +1,4 @@
-//! Fast encoding of messages with many small fields.
+//! The codec of the generated clients and servers, which is fast for messages with many small fields.
 
 use std::marker::PhantomData;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
-//! gRPC status codes, their reasons, and whether they are definite.
+//! Refusals: their gRPC codes, their reasons, and what a caller may conclude from them.
+//!
+//! A failed call leaves its caller with two questions: did it start anything, and can a retry succeed? The
+//! gRPC code answers neither, because proxies and libraries use the same codes. So every refusal by Unanimo
+//! carries an [`ErrorReason`] in its details. A status without one proves nothing about the call.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use tonic_types::{ErrorDetails, StatusExt};
 use unanimo_core::{causes, with_causes};
 
 /// The `google.rpc.ErrorInfo` domain of Unanimo.
-pub const ERROR_DOMAIN: &str = "unanimo";
+const ERROR_DOMAIN: &str = "unanimo";
 
 /// Upper limit for retry hints.
 const MAX_RETRY_HINT: Duration = Duration::from_secs(2);

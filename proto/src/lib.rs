@@ -1,9 +1,37 @@
-//! The messages of Unanimo: the code generated from the `.proto` files, and the only conversions between
-//! messages on the wire or on disk and the types of [`unanimo_core`].
+//! The contract between Unanimo's processes: its messages, and what they mean.
 //!
-//! The comments in `proto/unanimo/v1/unanimo.proto` are the reference of the public interface. Everything
-//! from the network or the disk is parsed here, once. Protobuf leaves every field optional; the types of this
-//! crate do not.
+//! This crate is internal to Unanimo's Rust libraries, whose users need not name it. Its `.proto` files are
+//! public: a client or participant in another language is generated from `unanimo/v1/unanimo.proto`, whose
+//! comments are the reference of the interface.
+//!
+//! | Part | Content |
+//! |---|---|
+//! | [`v1`] | The generated messages and services for initiators, participants and operators. |
+//! | [`internal`] | The generated messages between coordinator nodes, and the records on disk. |
+//! | [`PrepareMessage`], [`Outcome`], … | The parsed messages, made of the types of [`unanimo_core`]. |
+//! | [`storage`] | The same conversions for records on disk. |
+//! | [`ErrorReason`] | Why a call was refused, and what the caller may conclude. |
+//! | [`identity`], [`Context`] | Metadata: a cluster's identity, and an interactive transaction's context. |
+//!
+//! Protobuf leaves every field optional, and the types of this crate do not. Everything from the network or
+//! the disk is parsed here, once, so no other crate checks a field.
+//!
+//! A gRPC code alone does not say whether a call had an effect, because a proxy may return any code. So each
+//! of Unanimo's refusals carries a reason, and only a reason makes an error definite:
+//!
+//! ```
+//! use unanimo_proto::{ErrorReason, definite, reason_of, refusal};
+//!
+//! let refused = refusal(ErrorReason::UnknownParticipant, "bank-east has never registered");
+//! assert_eq!(reason_of(&refused), Some(ErrorReason::UnknownParticipant));
+//! assert!(definite(&refused));
+//!
+//! let from_a_proxy = tonic::Status::not_found("no route");
+//! assert_eq!(from_a_proxy.code(), refused.code());
+//! assert!(!definite(&from_a_proxy));
+//! ```
+//!
+//! Connections, TLS and the batching of calls are in `unanimo-transport`.
 
 pub mod identity;
 #[doc(hidden)]
@@ -14,8 +42,7 @@ mod codec;
 mod context;
 mod convert;
 mod error;
-mod participant_version;
-mod settlement;
+mod metadata;
 
 pub use context::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context, HOLD_KEY,
@@ -31,12 +58,10 @@ pub use convert::{
     trace_to_wire, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
-    ERROR_DOMAIN, ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent,
-    not_sent, reason_of, refusal, refused, retry_after, tls_required, with_retry_after,
+    ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent, not_sent,
+    reason_of, refusal, refused, retry_after, tls_required, with_retry_after,
 };
-pub use participant_version::{add_version, forward_version, version_in};
-
-pub use settlement::{is_settled_by_operator, settled_by_operator};
+pub use metadata::{add_version, forward_version, is_settled_by_operator, settled_by_operator, version_in};
 
 /// The public messages and services, package `unanimo.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

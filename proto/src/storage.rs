@@ -1,11 +1,9 @@
 //! Conversions between records on disk and core types. An unreadable record is corrupt or written by a later
 //! version; its reader must stop (R10).
 
-mod audit;
+mod administration;
 mod bookmark;
 mod participant;
-mod revocation;
-mod settings;
 
 use std::collections::BTreeMap;
 
@@ -21,22 +19,21 @@ use unanimo_core::{
     TransactionId,
 };
 
-use crate::MalformedMessage;
 use crate::convert::{
     addresses_to_wire, decode_names, encode_keys, encode_members, hash_from_wire, hash_to_wire,
     members_to_wire, names_from_wire, participant_from_wire,
 };
-use crate::internal as disk;
-use audit::{audit_entry_from_disk, audit_entry_to_disk};
-pub use audit::{decode_audit_entry, encode_audit_entry};
+use crate::{MalformedMessage, internal as disk};
+use administration::{audit_entry_from_disk, audit_entry_to_disk, revocation_from_disk, revocation_to_disk};
+pub use administration::{
+    decode_audit_entry, decode_revocation, encode_audit_entry, encode_revocation, settings_from_disk,
+    settings_to_disk,
+};
 pub use bookmark::{Bookmark, Extent, decode_bookmark, encode_bookmark};
 pub use participant::{
     decode_finished_branch, decode_participant_record, decode_shared_promise, encode_finished_branch,
     encode_participant_record, encode_shared_promise,
 };
-pub use revocation::{decode_revocation, encode_revocation};
-use revocation::{revocation_from_disk, revocation_to_disk};
-pub use settings::{settings_from_disk, settings_to_disk};
 
 /// A record that this version cannot read.
 #[derive(Clone, Debug, Error)]
@@ -365,7 +362,7 @@ fn command_to_disk(command: &Command) -> disk::Command {
                 })
                 .collect(),
         }),
-        Command::Configure(setting) => Kind::Configure(settings::setting_to_disk(*setting)),
+        Command::Configure(setting) => Kind::Configure(administration::setting_to_disk(*setting)),
         Command::Unregister { participant } => Kind::Unregister(participant.as_str().into()),
         Command::Audit(entry) => Kind::Audit(audit_entry_to_disk(entry)),
         Command::Revoke { serial, revocation } => Kind::Revoke(revocation_to_disk(serial, revocation)),
@@ -421,7 +418,7 @@ fn command_from_disk(command: disk::Command) -> Result<Command, MalformedMessage
                 })
                 .collect::<Result<_, MalformedMessage>>()?,
         },
-        Kind::Configure(setting) => Command::Configure(settings::setting_from_disk(setting)?),
+        Kind::Configure(setting) => Command::Configure(administration::setting_from_disk(setting)?),
         Kind::Unregister(participant) => Command::Unregister {
             participant: participant_from_wire(&participant)?,
         },

@@ -1,7 +1,11 @@
-//! Host names and certificates, for connections to nodes and to databases.
+//! Internal to Unanimo: host names and certificates, for connections to nodes and to databases.
 //!
-//! This crate is internal: its interface may change in any release. It exists so that a service that only
-//! talks to its database shares this code with the gRPC transport without compiling that transport.
+//! Before any connection, a process resolves a name ([`resolve_host`]), tries the host's addresses in turn
+//! ([`HostAddresses`]), and loads certificates ([`pem`], [`TrustCache`], [`ClientCertificate`]). When TLS
+//! fails, it tells the operator why, in words ([`explain_certificate_error`]).
+//!
+//! The gRPC transport and the SQL layer both need these steps. They are in a crate of their own so that a
+//! service that only talks to its database does not compile that transport.
 
 mod client_certificate;
 pub mod explanation;

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::channel::oneshot;
 
-use crate::error::{AppendError, ReadError};
-use crate::failure::JournalFailure;
+use crate::error::{AppendError, JournalFailure, ReadError};
 use crate::format::frame::{Address, Frame};
 use crate::format::segment::Segment;
 use crate::format::segment_index::Extent;

@@ -1,8 +1,8 @@
-//! A durable append-only journal with group commit.
+//! Internal to Unanimo: a durable append-only journal with group commit.
 //!
 //! The coordinator's Raft log and a participant's promises are stored in a [`Journal`]. If the callback of a
 //! record has reported success, the record is on disk, and the next recovery replays it in order, even after
-//! a crash or a power loss.
+//! a crash or a power loss. The records are opaque bytes: this crate knows nothing of transactions.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -43,7 +43,6 @@
 
 mod disk;
 mod error;
-mod failure;
 mod format;
 mod inspect;
 mod journal;
@@ -57,15 +56,13 @@ pub use disk::real::RealDisk;
 pub use disk::simulated::SimulatedDisk;
 pub use disk::simulated_machine::UnsyncedLoss;
 pub use disk::{Disk, DiskFile};
-pub use error::{AppendError, OpenError, ReadError};
-pub use failure::JournalFailure;
+pub use error::{AppendError, JournalFailure, OpenError, ReadError};
 pub use format::frame::FrameKind;
 pub use inspect::{Ending, FrameValidity, InspectedFrame, InspectedSegment, Inspection, inspect};
 pub use journal::Journal;
 pub use options::Options;
 pub use recovery::Replay;
-pub use recovery::deferred_check::DeferredCheck;
-pub use recovery::replay_hint::ReplayHint;
+pub use recovery::deferred_check::{DeferredCheck, ReplayHint};
 pub use sequence::Sequence;
 pub use write::running_writer::{DiskExecutor, RunningWriter};
 pub use write::writer::{Step, Writer};

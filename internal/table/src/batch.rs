@@ -1,4 +1,4 @@
-//! Changes that are applied atomically.
+//! Changes that are applied atomically, and the limits that keep sled's pages small enough.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,17 @@ use std::sync::Arc;
 use crate::TableError;
 use crate::error::Part;
 use crate::key::Key;
-use crate::limits::{MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
+
+/// Maximum bytes of a key. An index page has a few hundred keys, and must fit into one message of sled's log.
+pub const MAX_KEY_BYTES: usize = 1024;
+
+/// Maximum bytes of a value. A leaf has up to about sixteen values, and must fit into one message of sled's
+/// log: larger pages go to side files that sled never syncs.
+pub const MAX_VALUE_BYTES: usize = 64 * 1024;
+
+/// Maximum bytes of the keys and values in a batch. While a batch is applied, it blocks all other writes of
+/// the process, so a large change has to be split into several batches.
+pub const MAX_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Keys and their new values; `None` removes the key. Sorted, so that simulation runs are deterministic. A
 /// hash map would also be slower: it moves its entries as it grows.

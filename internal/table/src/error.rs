@@ -1,8 +1,8 @@
-//! The errors of a table.
+//! The errors of a table. The first failed write is final (R10).
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Why a table refused a call or failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -134,5 +134,42 @@ impl fmt::Display for Part {
             Self::Value => "value",
             Self::Batch => "batch",
         })
+    }
+}
+
+/// The first error of a table, which every later call returns. After a failed write or sync the pages in
+/// memory may differ from those on disk, so a read could return changes that a restart loses.
+#[derive(Debug)]
+pub(crate) struct FailStop {
+    table: &'static str,
+    first: OnceLock<TableError>,
+}
+
+impl FailStop {
+    pub(crate) fn new(table: &'static str) -> Self {
+        Self {
+            table,
+            first: OnceLock::new(),
+        }
+    }
+
+    /// Returns the first error if the table has failed.
+    pub(crate) fn check(&self) -> Result<(), TableError> {
+        self.first.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Records the error unless there was an earlier one, and returns the first.
+    pub(crate) fn fail(&self, operation: &'static str, reason: impl fmt::Display) -> TableError {
+        let table = self.table;
+        self.first
+            .get_or_init(|| {
+                tracing::error!(table, operation, %reason, "table failed; every later call is refused");
+                TableError::Failed {
+                    table,
+                    operation,
+                    reason: reason.to_string().into(),
+                }
+            })
+            .clone()
     }
 }

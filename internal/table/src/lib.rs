@@ -1,7 +1,7 @@
-//! Ordered key-value tables that survive a crash, with one trait for all.
+//! Internal to Unanimo: ordered key-value tables that survive a crash, with one trait for all.
 //!
-//! The coordinator's decisions, a participant's branches and the accounts of the bank example live in a
-//! [`Table`]. A change is a
+//! The coordinator's decisions, a participant's branches and the data of a service without a database live in
+//! a [`Table`]. A change is a
 //! [`Batch`]: atomic, visible immediately, and durable after the next [`checkpoint`](Table::checkpoint). A caller that has to
 //! acknowledge a change waits for a checkpoint through a [`Checkpointer`], which shares one among many
 //! callers.
@@ -88,24 +88,20 @@ mod block;
 mod checkpointer;
 mod digest;
 mod error;
-mod fail_stop;
 mod key;
-mod limits;
 mod memory;
 mod packed_table;
 mod sled_table;
 mod table;
 mod write_back;
 
-pub use batch::Batch;
+pub use batch::{Batch, MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 pub use checkpointer::Checkpointer;
 pub use checkpointer::writer::{CheckpointStep, CheckpointWriter};
 pub use error::{Part, TableError};
-pub use limits::{MAX_BATCH_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES};
 pub use memory::MemoryTable;
 pub use packed_table::PackedTable;
-pub use sled_table::options::SledOptions;
-pub use sled_table::{OpenedTable, SledTable};
+pub use sled_table::{OpenedTable, SledOptions, SledTable};
 pub use table::{Entry, Table};
 pub use write_back::WriteBackTable;
 pub use write_back::background_writer::{BackgroundWriter, WriteBackStep};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::batch::check_key;
 use crate::digest::mix;
-use crate::fail_stop::FailStop;
+use crate::error::FailStop;
 use crate::{Batch, Entry, Table, TableError};
 
 const NAME: &str = "simulated";

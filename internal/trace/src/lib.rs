@@ -1,4 +1,6 @@
-//! Distributed traces: a [`TraceContext`] is the position of a call or a message in a trace, and a [`Span`]
+//! Internal to Unanimo: distributed traces, and the rate limit of log lines.
+//!
+//! A [`TraceContext`] is the position of a call or a message in a trace, and a [`Span`]
 //! continues the trace.
 //!
 //! ```
@@ -18,6 +20,8 @@
 //! recorded, and the context is propagated unchanged.
 //!
 //! Attributes are ids and names, never payloads, keys or other content of callers.
+//!
+//! A failure that lasts would be logged by every call. Each crate limits such lines with a [`FailureLog`].
 
 mod context;
 mod failure_log;
@@ -25,7 +29,6 @@ mod failure_log;
 mod passing;
 #[cfg(feature = "otlp")]
 mod recording;
-mod span_kind;
 
 use std::fmt::Display;
 use std::pin::Pin;
@@ -36,7 +39,17 @@ pub use failure_log::FailureLog;
 pub use passing::Span;
 #[cfg(feature = "otlp")]
 pub use recording::Span;
-pub use span_kind::SpanKind;
+
+/// The role of the process in the work that a span covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpanKind {
+    /// The process calls another process and waits for the reply.
+    Client,
+    /// The process serves a call.
+    Server,
+    /// The process handles a message.
+    Consumer,
+}
 
 impl Span {
     /// The span of a call's handler. If the caller has sent no context, there is no span: otherwise each such

@@ -4,8 +4,8 @@ use std::fmt::Display;
 
 use tokio::task::futures::TaskLocalFuture;
 
+use crate::SpanKind;
 use crate::context::TraceContext;
-use crate::span_kind::SpanKind;
 
 tokio::task_local! {
     static CURRENT: Span;

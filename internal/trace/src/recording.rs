@@ -7,8 +7,8 @@ use opentelemetry::trace::{
 };
 use opentelemetry::{Context, KeyValue, global};
 
+use crate::SpanKind;
 use crate::context::TraceContext;
-use crate::span_kind::SpanKind;
 
 const TRACER: &str = "unanimo";
 

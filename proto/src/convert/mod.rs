@@ -1,6 +1,5 @@
 //! Conversions between public messages and core types. Messages are parsed here, once (R9, R11).
 
-mod audit;
 mod decisions;
 mod inquiry;
 mod members;
@@ -8,20 +7,19 @@ mod outcome;
 mod participant_answers;
 mod participant_calls;
 mod prepare;
-mod receipt;
 mod register;
-mod trace;
 
 use bytes::Bytes;
 use thiserror::Error;
 use tonic::Status;
+use unanimo_core::table::AuditEntry;
 use unanimo_core::{
     CallNumberError, ClusterId, IdError, KeyError, Operation, ParticipantId, RequestHash, TransactionId,
 };
+use unanimo_trace::TraceContext;
 
 use crate::{ErrorReason, refusal, v1};
 
-pub use audit::audit_entry_to_wire;
 pub use decisions::{AbortMessage, CommitMessage};
 pub use inquiry::{Inquiry, InquiryAnswer};
 pub use members::{
@@ -33,11 +31,9 @@ pub use participant_answers::{
     ParticipantAnswer, ParticipantReply, answers_from_wire, answers_to_wire, malformed_answer,
 };
 pub use participant_calls::{ParticipantCall, ParticipantMessage, calls_from_wire, calls_to_wire};
-pub use prepare::{PrepareMessage, PrepareVote};
-pub use receipt::{receipts_from_wire, receipts_to_wire};
+pub use prepare::{PrepareMessage, PrepareVote, receipts_from_wire, receipts_to_wire};
 pub(crate) use register::addresses_to_wire;
 pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt};
-pub use trace::{trace_from_wire, trace_to_wire};
 
 /// A call or an answer on a stream, with the number that pairs the two.
 pub type NumberedMessage<T> = (u64, T);
@@ -195,4 +191,28 @@ pub(crate) fn hash_from_wire(bytes: &[u8]) -> Result<RequestHash, MalformedMessa
 
 pub(crate) fn hash_to_wire(hash: RequestHash) -> Bytes {
     Bytes::copy_from_slice(hash.as_bytes())
+}
+
+/// Converts an entry of the audit trail for an operator.
+pub fn audit_entry_to_wire(entry: AuditEntry) -> v1::AuditEntry {
+    v1::AuditEntry {
+        time_unix_ms: entry.time.unix_ms(),
+        caller: entry.caller,
+        node: entry.node,
+        command: entry.command,
+        failure: entry.failure,
+    }
+}
+
+/// Encodes a trace context.
+pub fn trace_to_wire(context: &TraceContext) -> v1::TraceContext {
+    v1::TraceContext {
+        parent: context.parent(),
+        state: context.state().to_owned(),
+    }
+}
+
+/// None if the trace context is malformed.
+pub fn trace_from_wire(context: &v1::TraceContext) -> Option<TraceContext> {
+    TraceContext::parse(&context.parent, &context.state)
 }

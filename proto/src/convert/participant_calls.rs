@@ -5,11 +5,11 @@ use std::time::Duration;
 use unanimo_core::{ClusterId, Members, Operation, ParticipantId, RequestHash, TransactionId};
 use unanimo_trace::TraceContext;
 
-use super::NumberedMessage;
-use super::receipt::{receipt_from_wire, receipt_to_wire};
+use super::prepare::{receipt_from_wire, receipt_to_wire};
 use super::{
-    AbortMessage, CommitMessage, MalformedMessage, PrepareMessage, decode_members, encode_members,
-    participant_from_wire, trace_from_wire, trace_to_wire, watermark_from_wire, watermark_to_wire,
+    AbortMessage, CommitMessage, MalformedMessage, NumberedMessage, PrepareMessage, decode_members,
+    encode_members, participant_from_wire, trace_from_wire, trace_to_wire, watermark_from_wire,
+    watermark_to_wire,
 };
 use crate::v1;
 use crate::v1::participant_call::{self as wire, Call, commit::Notice};

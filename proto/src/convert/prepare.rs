@@ -1,13 +1,14 @@
-//! Requests for votes, and the votes.
+//! Requests for votes, and the votes. Also the receipts of interactive transactions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    ClusterId, Members, Operation, ParticipantId, PromiseState, Receipt, RequestHash, TransactionId, Vote,
+    ClusterId, Generation, Members, Operation, ParticipantId, PromiseState, Receipt, Receipts, RequestHash,
+    TransactionId, Vote,
 };
 
-use super::receipt::{receipt_from_wire, receipt_to_wire};
 use super::{
     MalformedMessage, decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire,
     transaction_from_wire, watermark_from_wire, watermark_to_wire,
@@ -137,4 +138,53 @@ pub(super) fn promise_from_wire(promise: Promise) -> Option<PromiseState> {
         Promise::InDoubt => Some(PromiseState::InDoubt),
         Promise::Committed => Some(PromiseState::Committed),
     }
+}
+
+/// Converts the receipts of a `Commit` for the wire.
+pub fn receipts_to_wire(receipts: &Receipts) -> BTreeMap<String, v1::Receipt> {
+    let receipts = receipts.iter();
+    receipts
+        .map(|(participant, receipt)| (participant.to_string(), receipt_to_wire(receipt)))
+        .collect()
+}
+
+/// Parses the receipts of a `Commit` of these members.
+///
+/// # Errors
+///
+/// A receipt is malformed, or its participant is no member.
+pub fn receipts_from_wire(
+    receipts: &BTreeMap<String, v1::Receipt>,
+    members: &Members,
+) -> Result<Receipts, MalformedMessage> {
+    let parse = |(name, receipt): (&String, &v1::Receipt)| {
+        let participant = participant_from_wire(name)?;
+        if !members.contains(&participant) {
+            return Err(MalformedMessage::NotAMember { participant });
+        }
+        Ok((participant, *receipt_from_wire(receipt.clone())?))
+    };
+    receipts.iter().map(parse).collect()
+}
+
+pub(super) fn receipt_to_wire(receipt: &Receipt) -> v1::Receipt {
+    let calls = receipt
+        .calls
+        .iter()
+        .map(|(number, operations)| v1::receipt::Call {
+            number: number.parts().to_vec(),
+            operations: *operations,
+        });
+    v1::Receipt {
+        generation: receipt.generation.0,
+        calls: calls.collect(),
+    }
+}
+
+pub(super) fn receipt_from_wire(receipt: v1::Receipt) -> Result<Box<Receipt>, MalformedMessage> {
+    let mut parsed = Receipt::new(Generation(receipt.generation));
+    for call in receipt.calls {
+        parsed.calls.insert(call.number.try_into()?, call.operations);
+    }
+    Ok(Box::new(parsed))
 }

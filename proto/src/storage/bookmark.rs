@@ -5,11 +5,10 @@ use prost::Message as _;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{ClusterId, Generation, ParticipantId, Position, TransactionId};
 
-use super::settings::{optional_identity_from_disk, optional_identity_to_disk};
+use super::administration::{optional_identity_from_disk, optional_identity_to_disk};
 use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
-use crate::MalformedMessage;
 use crate::convert::participant_from_wire;
-use crate::internal as disk;
+use crate::{MalformedMessage, internal as disk};
 
 /// The position from which a participant replays its journal, and the state up to there. Stored in the branch
 /// table.

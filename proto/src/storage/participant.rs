@@ -9,11 +9,10 @@ use unanimo_core::{
     TransactionId,
 };
 
-use super::settings::{optional_identity_from_disk, optional_identity_to_disk};
+use super::administration::{optional_identity_from_disk, optional_identity_to_disk};
 use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
-use crate::MalformedMessage;
 use crate::convert::{decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire};
-use crate::internal as disk;
+use crate::{MalformedMessage, internal as disk};
 
 /// Encodes a record of a participant's journal. Started and Closed records name the journal's owner.
 pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -> Bytes {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::disk::Disk;
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::format::file_names::FileNames;
 use crate::format::segment::{Segment, initial_bytes};
 use crate::mutants::{self, Mutant};

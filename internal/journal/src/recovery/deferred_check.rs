@@ -1,11 +1,12 @@
-//! Deferred verification: the oldest segments, whose records the owner has stored elsewhere, are verified
-//! after the journal is open.
+//! A fast start: recovery skips the oldest segments, and verifies them after the journal is open.
 //!
-//! Recovery reads only the first frame of such a segment, unless the owner wants one of its records replayed.
-//! Damage to a skipped segment is harmless as long as the owner has its records elsewhere.
-//! [`DeferredCheck::check_next`] detects the damage before a full replay needs the segment.
+//! An owner usually has most of its records elsewhere, too, such as in a table, and says so with a
+//! [`ReplayHint`]. Recovery then reads only the first frame of such a segment, unless the owner wants one of
+//! its records replayed. Damage to a skipped segment is harmless as long as the owner has its records
+//! elsewhere. [`DeferredCheck::check_next`] detects the damage before a full replay needs the segment.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use crate::error::OpenError;
 use crate::format::frame::{Address, Frame, FrameKind};
@@ -15,8 +16,48 @@ use crate::format::segment_directory::SegmentDirectory;
 use crate::format::segment_index::SegmentStart;
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::recovery::replay_hint::ReplayHint;
 use crate::recovery::segment_reader::{SegmentReader, read_segment};
+use crate::sequence::Sequence;
+
+/// A replay hint: the records that the owner has stored elsewhere. Recovery does not replay them, and reads
+/// only the beginning of their segments.
+///
+/// Only for owners that never truncate the journal: a wanted record is replayed even if a truncation among
+/// the skipped records has removed it.
+pub struct ReplayHint<'a> {
+    /// The position from which all records are replayed.
+    pub from: Sequence,
+    /// Earlier records that are also replayed, unless they were released since.
+    pub also: BTreeSet<Sequence>,
+    /// Records before this one may have been released. Use the result of
+    /// [`Journal::first`](crate::Journal::first) when the hint is taken, or the landmark if that is earlier.
+    /// Recovery reads later releases from the journal itself. If this value marks a record after the landmark
+    /// as released, recovery returns [`OpenError::Unfamiliar`].
+    pub released: Sequence,
+    /// The position of a record that ties the hint to its journal. It must be at or after `from`, and durable
+    /// when the hint is taken.
+    pub landmark: Sequence,
+    /// Returns whether the payload found at `landmark` is the expected one. This detects a hint that belongs
+    /// to another journal.
+    pub recognise: &'a dyn Fn(&[u8]) -> bool,
+}
+
+impl ReplayHint<'_> {
+    pub(crate) fn wants(&self, sequence: Sequence) -> bool {
+        sequence >= self.from || self.also.contains(&sequence)
+    }
+
+    pub(crate) fn mismatch_error(&self, options: &Options) -> OpenError {
+        OpenError::Unfamiliar {
+            journal: options.name,
+            sequence: self.landmark,
+        }
+    }
+
+    pub(crate) fn wants_some_of(&self, records: Range<Sequence>) -> bool {
+        records.end > self.from || (records.start < records.end && self.also.range(records).next().is_some())
+    }
+}
 
 /// Bytes that one call of `check_next` reads. Reading a whole segment in one call would delay the journal's
 /// forced writes.

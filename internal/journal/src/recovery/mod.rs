@@ -5,7 +5,6 @@
 
 pub(crate) mod deferred_check;
 mod repair;
-pub(crate) mod replay_hint;
 mod scanned_journal;
 mod segment_reader;
 
@@ -15,8 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::disk::Disk;
-use crate::error::OpenError;
-use crate::failure::JournalFailure;
+use crate::error::{JournalFailure, OpenError};
 use crate::format::file_names::FileNames;
 use crate::format::frame::{Address, Frame};
 use crate::format::scan;
@@ -25,8 +23,7 @@ use crate::format::segment_directory::SegmentDirectory;
 use crate::format::segment_index::{SegmentIndex, SegmentStart};
 use crate::journal::Journal;
 use crate::options::Options;
-use crate::recovery::deferred_check::DeferredCheck;
-use crate::recovery::replay_hint::ReplayHint;
+use crate::recovery::deferred_check::{DeferredCheck, ReplayHint};
 use crate::recovery::scanned_journal::ScannedJournal;
 use crate::recovery::segment_reader::read_segment;
 use crate::sequence::Sequence;

@@ -1,7 +1,7 @@
 //! Repairs a scanned journal before the first append: zeroes the bytes after the tail, and makes the records
 //! before the tail durable.
 
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::format::frame::{self, Address, Content};
 use crate::format::segment::{self, Segment};
 use crate::format::segment_directory::SegmentDirectory;

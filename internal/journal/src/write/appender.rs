@@ -1,6 +1,6 @@
 //! Writes frames at the end of the journal, syncs them, and writes a seal after the last one.
 
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::format::frame::{self, Address, Content};
 use crate::format::segment::{self, Segment};
 use crate::format::segment_index::{Extent, SegmentIndex};

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::format::segment::Segment;
 use crate::format::segment_directory::SegmentDirectory;
 use crate::write::shared_state::SharedState;

@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::options::Options;
 use crate::write::state::{Callback, DurableHook, Sleep, State};
 

@@ -6,8 +6,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use crate::error::AppendError;
-use crate::failure::JournalFailure;
+use crate::error::{AppendError, JournalFailure};
 use crate::format::segment_index::{SegmentIndex, SegmentStart};
 use crate::options::Options;
 use crate::sequence::Sequence;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread::{self, JoinHandle};
 
-use crate::failure::JournalFailure;
+use crate::error::JournalFailure;
 use crate::format::segment_index::SegmentIndex;
 use crate::sequence::Sequence;
 use crate::write::appender::Appender;

@@ -3,8 +3,7 @@
 use std::ops::Deref;
 use std::sync::{PoisonError, RwLock};
 
-use crate::sled_table::call::catch;
-use crate::sled_table::handle::SledHandle;
+use crate::sled_table::handle::{SledHandle, catch};
 use crate::sled_table::watchdog::watch;
 
 /// One lock for all tables in the process: each batch holds it for writing, and each flush for reading. It

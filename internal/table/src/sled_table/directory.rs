@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use crate::TableError;
 use crate::sled_table::checkpoint_count::CHECKPOINT_COUNT_FILE;
-use crate::sled_table::files::{create_durably, names, suffixed, sync};
 use crate::sled_table::marker::{Marker, ParsedMarker};
 
 /// sled's database file.
@@ -306,6 +305,43 @@ fn belongs_to_a_table(name: &str) -> bool {
         name,
         DATABASE_FILE | "conf" | "blobs" | MARKER_FILE | NEW_MARKER_FILE | CHECKPOINT_COUNT_FILE
     ) || name.starts_with("snap.")
+}
+
+fn names(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = fs::read_dir(directory)?
+        .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()))
+        .collect::<io::Result<Vec<_>>>()?;
+    // Sorted, so that messages name the same entry in every run.
+    names.sort();
+    Ok(names)
+}
+
+/// Creates the directory and its missing parents. Each is durable before anything is created in it.
+fn create_durably(directory: &Path) -> Result<(), TableError> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    let parent = directory.parent().unwrap_or(Path::new("/"));
+    if parent != directory {
+        create_durably(parent)?;
+    }
+    match fs::create_dir(directory) {
+        Ok(()) => sync(parent),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && directory.is_dir() => Ok(()),
+        Err(error) => Err(TableError::open("create", directory, error)),
+    }
+}
+
+fn sync(path: &Path) -> Result<(), TableError> {
+    File::open(path)
+        .and_then(|file| file.sync_all())
+        .map_err(|error| TableError::open("sync", path, error))
+}
+
+fn suffixed(path: &Path, suffix: &str) -> PathBuf {
+    let mut path = path.as_os_str().to_owned();
+    path.push(suffix);
+    path.into()
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@ use std::fs::File;
 use std::io;
 
 use crate::digest::Digest;
-use crate::sled_table::call::{SledFault, catch};
 use crate::sled_table::checkpoint_count::CheckpointCount;
 use crate::sled_table::database::Database;
 use crate::sled_table::directory::{DATABASE_FILE, Directory};
 use crate::sled_table::eviction::Eviction;
+use crate::sled_table::handle::{SledFault, catch};
 use crate::sled_table::log_end::{LogEnd, SEGMENT_BYTES};
 use crate::{SledOptions, TableError};
 

@@ -1,4 +1,5 @@
-//! The version of a participant's library, in the metadata of its registrations.
+//! Two headers that accompany calls without being part of a message: the version of a participant's library,
+//! and the note that an operator has applied a decision by hand.
 
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -23,4 +24,19 @@ pub fn forward_version(from: &MetadataMap, to: &mut MetadataMap) {
     if let Some(version) = from.get(VERSION) {
         to.insert(VERSION, version.clone());
     }
+}
+
+/// Metadata of `Commit` and `Abort` to a participant.
+const SETTLED: &str = "unanimo-settled";
+
+/// Metadata for the delivery of a decision that an operator has applied.
+pub fn settled_by_operator() -> MetadataMap {
+    let mut metadata = MetadataMap::new();
+    metadata.insert(SETTLED, MetadataValue::from_static("by-operator"));
+    metadata
+}
+
+/// Whether an operator has applied the decision.
+pub fn is_settled_by_operator(metadata: &MetadataMap) -> bool {
+    metadata.contains_key(SETTLED)
 }

@@ -1,14 +1,16 @@
-//! The settings of a cluster, and their changes.
+//! The stored form of what operators change: the cluster's settings, the audit trail and the revoked
+//! certificates.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use unanimo_core::Timestamp;
-use unanimo_core::table::{ClusterIdentity, Level, Setting, Settings};
+use unanimo_core::access::SerialNumber;
+use unanimo_core::table::{AuditEntry, ClusterIdentity, Level, Revocation, Setting, Settings};
 
-use super::missing;
-use crate::MalformedMessage;
-use crate::internal as disk;
+use super::{UnreadableRecord, missing};
+use crate::{MalformedMessage, internal as disk};
 
 fn identity_to_disk(identity: ClusterIdentity) -> Bytes {
     Bytes::copy_from_slice(&identity.as_u128().to_be_bytes())
@@ -114,4 +116,71 @@ pub fn settings_from_disk(settings: &disk::Settings) -> Result<Settings, Malform
         since: Timestamp::from_unix_ms(settings.since_unix_ms),
         accepted: Timestamp::from_unix_ms(settings.accepted_unix_ms),
     })
+}
+
+pub(super) fn audit_entry_to_disk(entry: &AuditEntry) -> disk::AuditEntry {
+    disk::AuditEntry {
+        time_unix_ms: entry.time.unix_ms(),
+        number: entry.number,
+        caller: entry.caller.clone(),
+        node: entry.node,
+        command: entry.command.clone(),
+        failure: entry.failure.clone(),
+    }
+}
+
+pub(super) fn audit_entry_from_disk(entry: disk::AuditEntry) -> AuditEntry {
+    AuditEntry {
+        time: Timestamp::from_unix_ms(entry.time_unix_ms),
+        number: entry.number,
+        caller: entry.caller,
+        node: entry.node,
+        command: entry.command,
+        failure: entry.failure,
+    }
+}
+
+/// Encodes an entry of the audit trail.
+pub fn encode_audit_entry(entry: &AuditEntry) -> Vec<u8> {
+    audit_entry_to_disk(entry).encode_to_vec()
+}
+
+/// Decodes an entry of the audit trail.
+pub fn decode_audit_entry(bytes: &[u8]) -> Result<AuditEntry, UnreadableRecord> {
+    Ok(audit_entry_from_disk(disk::AuditEntry::decode(bytes)?))
+}
+
+pub(super) fn revocation_to_disk(serial: &SerialNumber, revocation: &Revocation) -> disk::Revocation {
+    disk::Revocation {
+        serial: serial.to_string(),
+        expires_unix_ms: revocation.expires.unix_ms(),
+        by: revocation
+            .by
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+    }
+}
+
+pub(super) fn revocation_from_disk(
+    entry: &disk::Revocation,
+) -> Result<(SerialNumber, Revocation), MalformedMessage> {
+    let revocation = Revocation {
+        expires: Timestamp::from_unix_ms(entry.expires_unix_ms),
+        by: match entry.by.as_str() {
+            "" => None,
+            serial => Some(serial.parse().map_err(|_| missing("by"))?),
+        },
+    };
+    Ok((entry.serial.parse().map_err(|_| missing("serial"))?, revocation))
+}
+
+/// Encodes a revoked certificate.
+pub fn encode_revocation(serial: &SerialNumber, revocation: &Revocation) -> Vec<u8> {
+    revocation_to_disk(serial, revocation).encode_to_vec()
+}
+
+/// Decodes a revoked certificate.
+pub fn decode_revocation(bytes: &[u8]) -> Result<(SerialNumber, Revocation), UnreadableRecord> {
+    Ok(revocation_from_disk(&disk::Revocation::decode(bytes)?)?)
 }
