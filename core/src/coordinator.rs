@@ -33,7 +33,7 @@
 //! # R8: no correctness from clocks
 //!
 //! A wrong clock may abort a transaction early or keep a record for longer, but never splits an outcome.
-//! Messages carry the time that remains, so the clocks of two machines are not compared for a deadline.
+//! A Prepare carries the time that remains, so a member's clock need not agree with the leader's.
 //! Forgetting (R7) follows *cluster time*, which the leader [advances](ClusterClock) in the table: never past
 //! the clocks of a majority, and hardly faster than its own monotonic clock. So no jump of a wall clock
 //! closes an id early.
