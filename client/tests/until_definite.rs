@@ -3,12 +3,6 @@
 // A panic fails the test.
 #![allow(clippy::unwrap_used)]
 
-#[allow(dead_code)]
-#[path = "../../internal/transport/tests/transport/authority.rs"]
-mod authority;
-#[path = "../../coordinator/tests/coordinator/load_balancer.rs"]
-mod load_balancer;
-
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::future::ready;
@@ -16,7 +10,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use authority::{Authority, Validity};
 use futures::FutureExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
@@ -30,6 +23,7 @@ use unanimo_client::{
     InteractiveTransaction, Operation, SubmitError, TransactionId,
 };
 use unanimo_core::Generation;
+use unanimo_harness::{Authority, Proxy, Validity, wait_until};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
 use unanimo_proto::{
     BRANCH_KEY, BranchReport, BranchState, ErrorReason, Outcome, forbidden, refusal, tls_required, v1,
@@ -225,14 +219,10 @@ impl Coordinator for ScriptedCoordinator {
     }
 }
 
-/// A client behind a [load balancer](load_balancer::start), and the balancer's count of connections.
-async fn balanced_client(
-    first: &str,
-    later: Option<&str>,
-    attempt_timeout: Duration,
-) -> (Client, watch::Receiver<usize>) {
-    let (address, accepted) = load_balancer::start(first, later).await;
-    let mut options = ClientOptions::new("test".parse().unwrap(), [address]);
+/// A client behind a [load balancer](Proxy::first_then), and that balancer.
+async fn balanced_client(first: &str, later: Option<&str>, attempt_timeout: Duration) -> (Client, Proxy) {
+    let balancer = Proxy::first_then(first, later).await;
+    let mut options = ClientOptions::new("test".parse().unwrap(), [balancer.address()]);
     options.attempt_timeout = attempt_timeout;
     // On a busy machine a late ping must not end the first connection.
     let keepalive = Keepalive {
@@ -249,7 +239,7 @@ async fn balanced_client(
             },
         )
         .unwrap(),
-        accepted,
+        balancer,
     )
 }
 
@@ -1089,15 +1079,11 @@ async fn a_renewed_certificate_is_used_although_the_connection_is_open() {
     for file in ["tls.crt", "tls.key"] {
         std::fs::copy(renewed.join(file), folder.join(file)).unwrap();
     }
-    let renewed = async {
-        while coordinator.serials.lock().unwrap().len() < 2 {
-            assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), renewed)
-        .await
-        .unwrap();
+    wait_until("a call with the renewed certificate", async || {
+        assert_eq!(submit(&client, TIMEOUT).await.1.unwrap(), Decision::Commit);
+        coordinator.serials.lock().unwrap().len() >= 2
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -1163,13 +1149,14 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_of_another_cluster() {
 
 /// Submits again after `WRONG_CLUSTER`. That refusal is final, so only a later call can use a new connection.
 async fn submit_until_decided(client: &Client) {
-    let decided = async {
-        while let (_, Err(error)) = submit(client, TIMEOUT).await {
+    wait_until("a decision", async || {
+        let (_, submitted) = submit(client, TIMEOUT).await;
+        if let Err(error) = &submitted {
             assert!(error.to_string().contains("wrong cluster name"), "{error}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
         }
-    };
-    tokio::time::timeout(TIMEOUT, decided).await.unwrap();
+        submitted.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -1181,8 +1168,8 @@ async fn a_client_with_several_addresses_replaces_a_misdirected_connection() {
         let refusals = std::iter::repeat_with(|| Answer::Fail(error.clone())).take(MANY);
         let (_foreign, first) = ScriptedCoordinator::start(refusals).await;
         let (_leader, later) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
-        let (stale, _) = load_balancer::start(&first, Some(&later)).await;
-        submit_until_decided(&client(&[&stale, &first])).await;
+        let stale = Proxy::first_then(&first, Some(&later)).await;
+        submit_until_decided(&client(&[stale.address(), &first])).await;
     }
 }
 
@@ -1214,11 +1201,10 @@ async fn a_client_behind_a_load_balancer_leaves_a_node_whose_calls_are_cancelled
 #[tokio::test]
 async fn a_load_balancer_without_a_ready_node_gets_one_connection_a_second_and_refusals_stay_definite() {
     let (node, first) = ScriptedCoordinator::start(std::iter::repeat_with(no_leader).take(MANY)).await;
-    let (client, mut accepted) = balanced_client(&first, None, TIMEOUT).await;
+    let (client, balancer) = balanced_client(&first, None, TIMEOUT).await;
     let begun = Instant::now();
     let refuse_later = async {
-        let reconnected = tokio::time::timeout(TIMEOUT, accepted.wait_for(|count| *count >= 3));
-        reconnected.await.unwrap().unwrap();
+        balancer.wait_for_connections(3).await;
         assert!(begun.elapsed() >= Duration::from_secs(2));
         let refuse = Answer::Fail(refusal(ErrorReason::UnknownParticipant, "who is a?"));
         node.answers.lock().unwrap().push_front(refuse);

@@ -3,29 +3,15 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fs::File;
-use std::io;
 use std::os::fd::AsRawFd as _;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use nix::sys::time::TimeValLike as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
+use unanimo_harness::Log;
 use unanimo_transport::{Acceptor, descriptor_limit, raise_descriptor_limit};
-
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl io::Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
 
 /// User plus system CPU time of this process.
 fn cpu_time() -> Duration {
@@ -36,12 +22,7 @@ fn cpu_time() -> Duration {
 
 #[tokio::test]
 async fn a_server_without_file_descriptors_logs_once_and_recovers() {
-    let log = Log::default();
-    let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt()
-        .with_writer(move || writer.clone())
-        .finish();
-    let _logging = tracing::subscriber::set_default(subscriber);
+    let log = Log::of_thread();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut acceptor = Acceptor::with_limit(listener, 10);
@@ -61,7 +42,7 @@ async fn a_server_without_file_descriptors_logs_once_and_recovers() {
         used < Duration::from_millis(100),
         "the accept loop spun for {used:?}"
     );
-    let logged = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+    let logged = log.text();
     assert_eq!(logged.matches("cannot accept connections").count(), 1, "{logged}");
 
     assert_eq!(descriptor_limit(), usize::try_from(lowest_free).unwrap());

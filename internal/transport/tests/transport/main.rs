@@ -3,7 +3,6 @@
 // A test reports its failure by a panic.
 #![allow(clippy::unwrap_used)]
 
-mod authority;
 mod closing_connections;
 mod exchange;
 mod serving;

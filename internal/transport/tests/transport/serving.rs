@@ -13,6 +13,7 @@ use http_body::Body as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
+use unanimo_harness::HTTP2_PREFACE;
 use unanimo_transport::{Acceptor, Keepalive};
 
 /// Timeout of every wait, after which the test fails.
@@ -29,7 +30,6 @@ pub(crate) const LONG_KEEPALIVE: Keepalive = Keepalive {
     timeout: TIMEOUT,
 };
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const EMPTY_SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 
 const RST_STREAM: u8 = 3;
@@ -55,7 +55,7 @@ async fn connect(address: SocketAddr) -> TcpStream {
 pub(crate) async fn connect_from(host: Ipv4Addr, address: SocketAddr) -> TcpStream {
     let mut stream = connect_silently(host, address).await;
     // Fails if the server has closed the connection, which the next read reports.
-    let _ = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
+    let _ = stream.write_all(&[HTTP2_PREFACE, &EMPTY_SETTINGS].concat()).await;
     stream
 }
 

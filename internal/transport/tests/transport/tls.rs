@@ -26,6 +26,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Server};
 use tonic::{Code, Status};
 use unanimo_core::ParticipantId;
+use unanimo_harness::{Authority, Validity, wait_until};
 use unanimo_proto::v1::GetOutcomeRequest;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::{describe, never_sent};
@@ -35,7 +36,6 @@ use unanimo_transport::{
     refused_connections,
 };
 
-use crate::authority::{Authority, Validity};
 use crate::serving::{HOST, LONG_KEEPALIVE, OTHER_HOST, connect_from, is_served};
 
 /// Timeout of every wait, after which the test fails.
@@ -283,7 +283,10 @@ async fn a_missing_client_certificate_gets_an_alert() {
     let error = timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("CertificateRequired"), "{error}");
     let credentials = credentials.unwrap();
-    until(async || credentials.refused_peers() == 1).await;
+    wait_until("the refusal is counted", async || {
+        credentials.refused_peers() == 1
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -375,15 +378,6 @@ async fn a_full_server_has_reserved_slots_for_nodes() {
 }
 
 /// Waits until the condition holds.
-async fn until(mut holds: impl AsyncFnMut() -> bool) {
-    let waiting = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(TIMEOUT, waiting).await.unwrap();
-}
-
 /// Replaces the folder behind a link atomically, as Kubernetes does.
 fn switch(link: &Path, folder: &Path) {
     let next = link.with_extension("next");
@@ -407,7 +401,10 @@ async fn certificates_rotate_with_open_connections() {
     let broken = first.folder("node/9");
     fs::write(broken.join("tls.key"), "no key").unwrap();
     switch(&link, &broken);
-    until(async || credentials.failed_reloads() == 1).await;
+    wait_until("the reload has failed", async || {
+        credentials.failed_reloads() == 1
+    })
+    .await;
     assert_eq!(
         caller(&channel(&client, &address)).await,
         "spiffe://test/client/a"
@@ -418,14 +415,20 @@ async fn certificates_rotate_with_open_connections() {
     fs::write(both.join("ca.crt"), first.pem() + &second.pem()).unwrap();
     switch(&link, &both);
     let newer = second.folder("client/b");
-    until(async || call(&channel(&newer, &address)).await.code() == Code::AlreadyExists).await;
+    wait_until("the new authority is trusted", async || {
+        call(&channel(&newer, &address)).await.code() == Code::AlreadyExists
+    })
+    .await;
     assert_eq!(caller(&open).await, "spiffe://test/client/a");
     assert_eq!(caller(&channel(&newer, &address)).await, "spiffe://test/client/b");
 
     // A client of the first authority loses its open connection when that authority is removed.
     let last = second.folder("node/1");
     switch(&link, &last);
-    until(async || never_sent(&call(&open).await)).await;
+    wait_until("the open connection is refused", async || {
+        never_sent(&call(&open).await)
+    })
+    .await;
     assert_eq!(caller(&channel(&newer, &address)).await, "spiffe://test/client/b");
 }
 
@@ -448,7 +451,10 @@ async fn a_reload_refuses_certificates_that_do_not_fit_the_process() {
     ];
     for (refused, folder) in (1..).zip(unsuitable) {
         switch(&link, &folder);
-        until(async || credentials.failed_reloads() == refused).await;
+        wait_until("the reload has failed", async || {
+            credentials.failed_reloads() == refused
+        })
+        .await;
         assert_eq!(credentials.principal().to_string(), "spiffe://test/node/1");
         let client = authority.folder("client/a");
         assert_eq!(
@@ -472,7 +478,10 @@ async fn a_postdated_certificate_is_loaded_once_it_is_valid() {
             &link,
             &authority.folder_for("spiffe://test/node/1", Validity::After(later)),
         );
-        until(async || credentials.reloads() > reloads).await;
+        wait_until("the certificates are reloaded", async || {
+            credentials.reloads() > reloads
+        })
+        .await;
         // The failed reload is retried, and reported once.
         match credentials.failed_reloads() - refused {
             // Retries with a longer delay: on a slow machine the certificate may become valid before it is
@@ -535,7 +544,10 @@ async fn a_connection_ends_when_the_certificate_of_its_peer_expires() {
         // Retries, because on a slow machine the certificate may expire before the handshake.
         valid *= 2;
     };
-    until(async || never_sent(&call(&open).await)).await;
+    wait_until("the open connection is refused", async || {
+        never_sent(&call(&open).await)
+    })
+    .await;
 }
 
 #[tokio::test]
