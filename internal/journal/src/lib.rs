@@ -29,7 +29,8 @@
 //!   [`JournalFailure`], nothing is retried, and the hook of [`Journal::on_failure`] notifies the owner,
 //!   which stops the process.
 //! - Recovery removes a torn tail, and nothing else. If a durable record is missing or damaged, recovery
-//!   returns an error with the location of the damage and the remedy. The readme proves this case by case.
+//!   returns an error with the location of the damage and the remedy. `docs/internals/durability.md` argues
+//!   this case by case.
 //!
 //! # Parts
 //!
