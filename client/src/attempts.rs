@@ -9,9 +9,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Code, Request, Status};
 use unanimo_core::Reach;
 use unanimo_core::mutants::{self, Mutant};
-use unanimo_proto::misdirection::is_misdirected;
-use unanimo_proto::{ErrorReason, describe, is_tls_required, never_processed, not_sent};
-use unanimo_transport::certificate_refused;
+use unanimo_proto::{ErrorReason, describe, is_tls_required};
+use unanimo_transport::{certificate_refused, is_misdirected, never_processed, not_sent};
 
 use crate::ClientOptions;
 use crate::node::{Connection, Node, NodeClient, request_with_deadline};

@@ -19,11 +19,10 @@ use unanimo_core::{
     Timestamp, TransactionId, error_chain,
 };
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, HOLD_KEY, never_sent,
-    refuse_call,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, HOLD_KEY, refuse_call,
 };
 use unanimo_trace::{Span, TraceContext};
-use unanimo_transport::{Clock as _, SystemClock};
+use unanimo_transport::{Clock as _, SystemClock, never_sent};
 
 use crate::attempts::MAX_TIMEOUT;
 use crate::warnings::Warnings;

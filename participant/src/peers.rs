@@ -11,7 +11,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use unanimo_core::{BranchInput, ClusterId, Generation, ParticipantId, TransactionId, Vote};
 use unanimo_proto::identity::{IdentityHeader, add_cluster_identity};
-use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::v1::GetBranchRequest;
 use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::participant_client::ParticipantClient;
@@ -19,7 +18,7 @@ use unanimo_proto::{
     AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
 };
 use unanimo_trace::FailureLog;
-use unanimo_transport::{Clock, Connector, MAX_MESSAGE_BYTES};
+use unanimo_transport::{Clock, ConnectionAge, Connector, MAX_MESSAGE_BYTES, is_misdirected};
 
 use crate::database::LocalHealth;
 use crate::shared_journal::SharedState;

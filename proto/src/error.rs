@@ -4,14 +4,11 @@
 //! gRPC code answers neither, because proxies and libraries use the same codes. So every refusal by Unanimo
 //! carries an [`ErrorReason`] in its details. A status without one proves nothing about the call.
 
-use std::error::Error;
-use std::sync::Arc;
 use std::time::Duration;
 
-use thiserror::Error;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
-use unanimo_core::{causes, with_causes};
+use unanimo_core::with_causes;
 
 /// The `google.rpc.ErrorInfo` domain of Unanimo.
 const ERROR_DOMAIN: &str = "unanimo";
@@ -237,40 +234,6 @@ pub fn definite(status: &Status) -> bool {
 /// `PREMATURE`: the timestamp in the transaction's id was too far in the future.
 pub fn refused(status: &Status) -> bool {
     definite(status) || reason_of(status) == Some(ErrorReason::Premature)
-}
-
-/// Marks a call that was never sent.
-#[derive(Clone, Copy, Debug, Error)]
-#[error("the call was not sent")]
-struct UnsentCall;
-
-/// The error of a call that was cancelled before it was sent. See [`never_sent`].
-pub fn not_sent(message: impl Into<String>) -> Status {
-    let mut status = Status::unavailable(message);
-    status.set_source(Arc::new(UnsentCall));
-    status
-}
-
-/// Whether the call was never sent, for example because no connection could be made: it started nothing.
-pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
-    causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<UnsentCall>())
-}
-
-/// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of
-/// its connection has refused it (RFC 9113, section 8.7).
-///
-/// The server may have seen the headers, because hyper also reports a `GOAWAY` that arrives between the
-/// headers and the body. So this proves nothing about a method that acts before it has read a message.
-pub fn never_processed(status: &Status) -> bool {
-    let is_refused = |error: &h2::Error| {
-        error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
-    };
-    never_sent(status)
-        || causes(status).any(|cause| {
-            // hyper cancels only requests whose body it has not sent.
-            cause.downcast_ref().is_some_and(hyper::Error::is_canceled)
-                || cause.downcast_ref().is_some_and(is_refused)
-        })
 }
 
 #[cfg(test)]

@@ -34,8 +34,6 @@
 //! Connections, TLS and the batching of calls are in `unanimo-transport`.
 
 pub mod identity;
-#[doc(hidden)]
-pub mod misdirection;
 pub mod storage;
 
 mod codec;
@@ -58,8 +56,8 @@ pub use convert::{
     trace_to_wire, transaction_from_wire, whole_milliseconds,
 };
 pub use error::{
-    ErrorReason, definite, describe, forbidden, is_tls_required, never_processed, never_sent, not_sent,
-    reason_of, refusal, refused, retry_after, tls_required, with_retry_after,
+    ErrorReason, definite, describe, forbidden, is_tls_required, reason_of, refusal, refused, retry_after,
+    tls_required, with_retry_after,
 };
 pub use metadata::{add_version, forward_version, is_settled_by_operator, settled_by_operator, version_in};
 

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 use unanimo_core::{Address, TransactionId, with_causes};
+use unanimo_proto::v1;
 use unanimo_proto::v1::admin_client::AdminClient;
-use unanimo_proto::{never_processed, v1};
 use unanimo_transport::certificate::RoleTable;
 use unanimo_transport::revocations::{REFRESH_INTERVAL, learn};
 use unanimo_transport::{
     BadAddress, Connector, Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector,
-    certificate_refused,
+    certificate_refused, never_processed,
 };
 
 use super::text::{audit_json, audit_line, describe};

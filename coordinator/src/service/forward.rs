@@ -8,11 +8,12 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_proto::identity::add_cluster_identity;
-use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{ErrorReason, forward_version, never_processed, reason_of};
+use unanimo_proto::{ErrorReason, forward_version, reason_of};
 use unanimo_trace::Span;
-use unanimo_transport::{Connector, Deadline, MAX_MESSAGE_BYTES};
+use unanimo_transport::{
+    ConnectionAge, Connector, Deadline, MAX_MESSAGE_BYTES, is_misdirected, never_processed,
+};
 
 use super::GrpcResult;
 use super::access::set_caller;

@@ -11,8 +11,8 @@ use tonic::{Code, Request, Status};
 use unanimo_core::access::{Access, Call, RoleKind};
 use unanimo_harness::{Authority, eventually};
 use unanimo_proto::v1::initiator_answer::Answer;
-use unanimo_proto::{definite, never_sent, v1};
-use unanimo_transport::Connector as _;
+use unanimo_proto::{definite, v1};
+use unanimo_transport::{Connector as _, never_sent};
 
 use crate::cluster::{
     TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,

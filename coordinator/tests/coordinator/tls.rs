@@ -11,8 +11,8 @@ use unanimo_core::Decision;
 use unanimo_harness::{Authority, Validity, eventually};
 use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{Outcome, definite, never_sent, v1};
-use unanimo_transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector};
+use unanimo_proto::{Outcome, definite, v1};
+use unanimo_transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector, never_sent};
 
 use crate::cluster::{
     Attempts, TestCluster, TestParticipant, new_transaction, registration, submit_request, until_known,

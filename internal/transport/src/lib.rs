@@ -22,7 +22,8 @@
 //! A broken network path can leave a dead HTTP/2 connection, to which a channel would keep sending calls. So
 //! every call has a deadline, both ends ping ([`Keepalive`]), and a channel reconnects once a missed ping has
 //! closed its connection. Participants are not pinged, because some gRPC servers close connections that ping;
-//! a coordinator probes a participant that has not answered a call.
+//! a coordinator probes a participant that has not answered a call. After a failed call, [`never_processed`]
+//! says whether it is certain to have had no effect.
 //!
 //! Under load, a unary call costs more than the transaction that it carries. So the frequent calls share one
 //! stream for each peer, which [`exchange`] implements.
@@ -54,12 +55,14 @@ pub mod revocations;
 
 mod clock;
 mod connector;
+mod failed_call;
 mod server;
 mod settings;
 mod tls;
 
 pub use clock::{Clock, SystemClock};
 pub use connector::{BadAddress, Connector, PlainTextRefused, TcpConnector};
+pub use failed_call::{ConnectionAge, is_misdirected, never_processed, never_sent, not_sent};
 pub use server::arrival::{ArrivalLayer, ArrivalService};
 pub use server::connection::Connection;
 pub use server::connection_slots::refused_connections;

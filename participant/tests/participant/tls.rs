@@ -13,9 +13,9 @@ use unanimo_harness::{Authority, Log, TestMetrics, Validity, is_closed_within, o
 use unanimo_participant::{Credentials, Participant, StartError, StopReason};
 use unanimo_proto::v1::ParticipantCalls;
 use unanimo_proto::v1::participant_client::ParticipantClient;
-use unanimo_proto::{ErrorReason, definite, describe, never_sent};
+use unanimo_proto::{ErrorReason, definite, describe};
 use unanimo_transport::certificate::Certificate;
-use unanimo_transport::{Connector, PlainText, TcpConnector, TlsConnector};
+use unanimo_transport::{Connector, PlainText, TcpConnector, TlsConnector, never_sent};
 
 use crate::support::{FakeCoordinator, Peer, Recorder, World, transaction};
 

@@ -10,13 +10,12 @@ use unanimo_core::coordinator::{OtherGeneration, other_generation};
 use unanimo_core::table::{Addresses, Settings, Witness};
 use unanimo_core::{ClusterId, Decision, Members, ParticipantId, TransactionId, TransactionInput, Vote};
 use unanimo_proto::identity::{Caller, IdentityHeader};
-use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::{
     ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
     PrepareVote,
 };
 use unanimo_trace::Span;
-use unanimo_transport::Connector;
+use unanimo_transport::{Connector, is_misdirected};
 
 use super::address_state::Usability;
 use super::connection::ParticipantConnection;

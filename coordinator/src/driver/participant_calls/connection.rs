@@ -11,13 +11,12 @@ use tonic::transport::Channel;
 use tonic::{Extensions, Request, Response, Status};
 use unanimo_core::ParticipantId;
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::misdirection::ConnectionAge;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
     ParticipantAnswer, ParticipantCall, ParticipantMessage, malformed_answer, settled_by_operator, v1,
 };
-use unanimo_transport::MAX_MESSAGE_BYTES;
 use unanimo_transport::exchange::{Listener, NoticeHandler, Participants, PendingCall, StreamClient};
+use unanimo_transport::{ConnectionAge, MAX_MESSAGE_BYTES};
 
 use super::address_state::{AddressState, Usability, connection_is_dead};
 use super::health::ParticipantHealth;

@@ -18,8 +18,8 @@ use thiserror::Error;
 use tonic::{Code, Status, TimeoutExpired};
 use unanimo_core::table::Addresses;
 use unanimo_core::{ParticipantId, TransactionId, causes};
-use unanimo_proto::misdirection::is_misdirected;
 use unanimo_proto::{ErrorReason, describe, reason_of};
+use unanimo_transport::is_misdirected;
 
 use super::connection::ParticipantConnection;
 use super::health::Failure;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use unanimo_proto::internal::raft_client::RaftClient;
-use unanimo_proto::misdirection::ConnectionAge;
+use unanimo_transport::ConnectionAge;
 
 /// Maximum number of idle connections per node. openraft has four clients for a node at a time: for entries,
 /// heartbeats, votes and snapshots.

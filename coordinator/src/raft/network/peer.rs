@@ -14,8 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use unanimo_core::with_causes;
 use unanimo_proto::internal::raft_client::RaftClient;
-use unanimo_proto::misdirection::{ConnectionAge, is_misdirected};
-use unanimo_transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::{ConnectionAge, MAX_MESSAGE_BYTES, is_misdirected};
 
 use super::connection_pool::{Connection, ConnectionState};
 use super::outbound::Network;

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use super::batching::BatchYield;
 use super::pending::{Listener, NoticeHandler, PendingCall, PendingCalls, ReplyTo, timed_out};
 use super::{Exchange, MESSAGE_BYTES};
-use unanimo_proto::not_sent;
+use crate::not_sent;
 
 /// How long the client uses unary calls with a server that has no streams. It then tries a stream again, in
 /// case the server was upgraded.
@@ -114,7 +114,7 @@ impl<E: Exchange> StreamClient<E> {
     ///
     /// The errors of the unary call. After `UNAVAILABLE` without an
     /// [`ErrorReason`](unanimo_proto::ErrorReason) the outcome is unknown, unless the call was
-    /// [`never_processed`](unanimo_proto::never_processed).
+    /// [`never_processed`](crate::never_processed).
     pub async fn call<F: Future<Output = Result<E::Answer, Status>>>(
         &self,
         request: impl Fn() -> E::Call,
@@ -154,7 +154,7 @@ impl<E: Exchange> StreamClient<E> {
     }
 
     /// As [`call`](Self::call), with a deadline. If the call has not been sent by then, for example because
-    /// there is no connection, the error is [`never_sent`](unanimo_proto::never_sent).
+    /// there is no connection, the error is [`never_sent`](crate::never_sent).
     ///
     /// # Errors
     ///

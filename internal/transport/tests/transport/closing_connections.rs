@@ -6,8 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::Status;
 use unanimo_proto::v1::{SubmitRequest, coordinator_client::CoordinatorClient};
-use unanimo_proto::{never_processed, never_sent};
-use unanimo_transport::{Connector as _, TcpConnector};
+use unanimo_transport::{Connector as _, TcpConnector, never_processed, never_sent};
 
 // Frame types of RFC 9113. The server is scripted, because a real one produces these orders only in a race.
 const DATA: u8 = 0;

@@ -27,12 +27,12 @@ use tonic::transport::{Channel, Server};
 use tonic::{Code, Status};
 use unanimo_core::ParticipantId;
 use unanimo_harness::{Authority, Validity, wait_until};
+use unanimo_proto::describe;
 use unanimo_proto::v1::GetOutcomeRequest;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{describe, never_sent};
 use unanimo_transport::certificate::Certificate;
 use unanimo_transport::{
-    Acceptor, Connector, Credentials, Keepalive, Peer, PlainText, TcpConnector, TlsConnector,
+    Acceptor, Connector, Credentials, Keepalive, Peer, PlainText, TcpConnector, TlsConnector, never_sent,
     refused_connections,
 };
 

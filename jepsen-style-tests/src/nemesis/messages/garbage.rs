@@ -15,8 +15,7 @@ use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
-use unanimo_proto::{never_sent, not_sent};
-use unanimo_transport::MAX_MESSAGE_BYTES;
+use unanimo_transport::{MAX_MESSAGE_BYTES, never_sent, not_sent};
 
 use super::answers::{Answers, MessageAnswer, MessageSituation};
 use super::{TIMEOUT, channel, nodes, participants};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 use unanimo_core::causes;
-use unanimo_proto::never_sent;
+use unanimo_transport::never_sent;
 
 use crate::cluster::Member;
 use crate::nemesis::NemesisError;
