@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use prost::Message as _;
-use prost_build::{Service, ServiceGenerator};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
@@ -23,49 +22,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("unanimo.descriptors.bin"), descriptors.encode_to_vec())?;
     keep_lists_encoded(&mut descriptors);
+    let services = tonic_prost_build::configure().codec_path("crate::codec::Codec");
     prost_build::Config::new()
         .bytes(["."])
         .btree_map([".unanimo.v1.CommitTransactionRequest.receipts"])
-        .service_generator(Box::new(CompatibleServices))
+        .service_generator(services.service_generator())
         .compile_fds(descriptors)?;
     Ok(())
-}
-
-/// Generates tonic's clients and servers. `GetBranch`, `Probe` and all calls of `Admin` answer
-/// `UNIMPLEMENTED` by default, so that implementations of 0.1.0's server traits compile.
-struct CompatibleServices;
-
-impl ServiceGenerator for CompatibleServices {
-    fn generate(&mut self, service: Service, code: &mut String) {
-        let (start, name) = (code.len(), service.name.clone());
-        tonic_prost_build::configure()
-            .codec_path("crate::codec::Codec")
-            .generate_default_stubs(name == "Admin")
-            .service_generator()
-            .generate(service, code);
-        // tonic's default stubs would remove the associated type `ExchangeStream`, which implementations of
-        // `Participant` define.
-        if name == "Participant" {
-            add_default_stub(code, start, "get_branch");
-            add_default_stub(code, start, "probe");
-        }
-    }
-}
-
-/// Gives a body to the declaration of a server trait's method that follows `start`.
-fn add_default_stub(code: &mut String, start: usize, method: &str) {
-    let find = |from: usize, text: &str| match code[from..].find(text) {
-        Some(offset) => from + offset,
-        None => panic!("the generated server trait lacks `{text}`"),
-    };
-    let end = find(
-        find(find(start, "pub trait "), &format!("async fn {method}(")),
-        ";",
-    );
-    code.replace_range(
-        end..=end,
-        &format!("{{ Err(tonic::Status::unimplemented(\"this server does not implement {method}\")) }}"),
-    );
 }
 
 /// Declares lists of members as `bytes`, which has the same wire format. Most messages repeat the list of an

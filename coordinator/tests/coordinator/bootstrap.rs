@@ -42,18 +42,49 @@ impl CountingProxy {
     }
 }
 
-#[tonic::async_trait]
-impl Admin for CountingProxy {
-    async fn get_status(
-        &self,
-        request: Request<v1::GetStatusRequest>,
-    ) -> Result<Response<v1::GetStatusReply>, Status> {
-        let reply = self.member.clone().get_status(request.into_inner()).await?;
-        assert!(reply.get_ref().formed);
-        // Counts a request after its reply, so that every counted request is complete.
-        self.polls.send_modify(|polls| *polls += 1);
-        Ok(reply)
-    }
+/// Implements the service. The listed calls answer `UNIMPLEMENTED`.
+macro_rules! admin_without {
+    ($($call:ident($request:ty) -> $reply:ty;)*) => {
+        #[tonic::async_trait]
+        impl Admin for CountingProxy {
+            type BackupStream = futures::stream::Empty<Result<v1::BackupPiece, Status>>;
+
+            async fn get_status(
+                &self,
+                request: Request<v1::GetStatusRequest>,
+            ) -> Result<Response<v1::GetStatusReply>, Status> {
+                let reply = self.member.clone().get_status(request.into_inner()).await?;
+                assert!(reply.get_ref().formed);
+                // Counts a request after its reply, so that every counted request is complete.
+                self.polls.send_modify(|polls| *polls += 1);
+                Ok(reply)
+            }
+
+            $(async fn $call(&self, _: Request<$request>) -> Result<Response<$reply>, Status> {
+                Err(Status::unimplemented(concat!("this server does not implement ", stringify!($call))))
+            })*
+        }
+    };
+}
+
+admin_without! {
+    transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderReply;
+    add_node(v1::AddNodeRequest) -> v1::AddNodeReply;
+    remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeReply;
+    take_snapshot(v1::TakeSnapshotRequest) -> v1::TakeSnapshotReply;
+    backup(v1::BackupRequest) -> Self::BackupStream;
+    resolve_transaction(v1::ResolveTransactionRequest) -> v1::ResolveTransactionReply;
+    finish_upgrade(v1::FinishUpgradeRequest) -> v1::FinishUpgradeReply;
+    set_retention(v1::SetRetentionRequest) -> v1::SetRetentionReply;
+    accept_participants(v1::AcceptParticipantsRequest) -> v1::AcceptParticipantsReply;
+    remove_participant(v1::RemoveParticipantRequest) -> v1::RemoveParticipantReply;
+    admit_generation(v1::AdmitGenerationRequest) -> v1::AdmitGenerationReply;
+    revoke_certificate(v1::RevokeCertificateRequest) -> v1::RevokeCertificateReply;
+    abort_voting(v1::AbortVotingRequest) -> v1::AbortVotingReply;
+    settle_branch(v1::SettleBranchRequest) -> v1::SettleBranchReply;
+    get_transactions(v1::GetTransactionsRequest) -> v1::GetTransactionsReply;
+    get_audit_trail(v1::GetAuditTrailRequest) -> v1::GetAuditTrailReply;
+    record_command(v1::RecordCommandRequest) -> v1::RecordCommandReply;
 }
 
 async fn add(cluster: &TestCluster, node: u64, address: &str) {

@@ -101,11 +101,9 @@ impl Drop for RunningCommand {
 }
 
 #[tonic::async_trait]
-#[warn(
-    clippy::missing_trait_methods,
-    reason = "a forgotten call would answer UNIMPLEMENTED"
-)]
 impl Admin for AuditedAdmin {
+    type BackupStream = BackupStream;
+
     async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> GrpcResult<v1::GetStatusReply> {
         let request = request.into_inner();
         self.admin.check(&request.cluster)?;

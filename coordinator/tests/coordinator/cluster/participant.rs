@@ -428,4 +428,8 @@ impl Participant for TestParticipant {
         }
         Ok(answer_participant(self, request, std::future::pending()))
     }
+
+    async fn probe(&self, _: Request<v1::ProbeRequest>) -> Result<Response<v1::ProbeReply>, Status> {
+        Err(Status::unimplemented("this server does not implement probe"))
+    }
 }
