@@ -19,7 +19,8 @@ use unanimo_core::{
     Timestamp, TransactionId, error_chain,
 };
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, HOLD_KEY, refuse_call,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, Context, JOIN_LIMIT_KEY,
+    refuse_call,
 };
 use unanimo_trace::{Span, TraceContext};
 use unanimo_transport::{Clock as _, SystemClock, never_sent};
@@ -427,7 +428,7 @@ fn error_status<R>(reply: &http::Response<R>) -> Option<String> {
 
 /// How long the participant keeps joined work, if that is shorter than the transaction's remaining time.
 fn join_limit_of(headers: &HeaderMap) -> Option<Duration> {
-    let milliseconds: u32 = headers.get(HOLD_KEY)?.to_str().ok()?.parse().ok()?;
+    let milliseconds: u32 = headers.get(JOIN_LIMIT_KEY)?.to_str().ok()?.parse().ok()?;
     Some(Duration::from_millis(milliseconds.into()))
 }
 

@@ -49,7 +49,7 @@ impl Client {
     /// [`ErrorReason::Outdated`] is permanent: the participant runs on a stale copy of its
     /// data.
     #[doc(hidden)]
-    pub async fn register_at(
+    pub async fn register(
         &self,
         registering: &RegisterMessage,
         timeout: Duration,

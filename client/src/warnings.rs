@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use unanimo_core::{ClusterId, ParticipantId, TransactionId};
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::CallError;
 
@@ -16,7 +16,7 @@ pub(crate) struct Warnings {
     has_logged_voting_limit: AtomicBool,
     /// The participants whose time limit for joined work has been logged.
     join_limits: Mutex<BTreeSet<ParticipantId>>,
-    failed_aborts: FailureLog,
+    failed_aborts: LogLimiter,
 }
 
 impl Warnings {

@@ -949,7 +949,7 @@ async fn queries_are_answered_retried_or_refused() {
         },
         purpose: unanimo_core::registration::RegistrationPurpose::Start,
     };
-    let error = client.register_at(&registering, TIMEOUT).await.unwrap_err();
+    let error = client.register(&registering, TIMEOUT).await.unwrap_err();
     assert!(
         matches!(
             error,

@@ -394,7 +394,7 @@ fn handle_resolution(
             let vote = BranchEffect::Vote(no(&reason));
             finish_aborted(transaction, &reason, smallvec![vote])
         }
-        (Phase::Preparing(_), Resolution::NoWithHolds { reason, redo }) => {
+        (Phase::Preparing(_), Resolution::NoWithLocks { reason, redo }) => {
             release_locks(redo, &reason, smallvec![BranchEffect::Vote(no(&reason))])
         }
         (Phase::Preparing(request), Resolution::Promised(promise)) => {
@@ -418,7 +418,7 @@ fn handle_resolution(
             Violation::AbortOfCommitted,
         ),
         // The locks must be released before the Abort is acknowledged.
-        (Phase::Cancelling, Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. }) => {
+        (Phase::Cancelling, Resolution::Yes { redo } | Resolution::NoWithLocks { redo, .. }) => {
             release_locks(redo, ABORTED, BranchEffects::new())
         }
         (Phase::Cancelling, Resolution::ReadOnly | Resolution::No { .. }) => {
@@ -436,7 +436,7 @@ fn handle_resolution(
             Resolution::Yes { .. }
             | Resolution::ReadOnly
             | Resolution::No { .. }
-            | Resolution::NoWithHolds { .. }
+            | Resolution::NoWithLocks { .. }
             | Resolution::Promised(_)
             | Resolution::Committed { .. },
         ) => ignore(phase, IgnoreReason::LateCompletion),

@@ -6,8 +6,8 @@
 //! [`DecisionTable`] in memory share all rules.
 //!
 //! The table has a [`DecisionRecord`] for each decided transaction, a [`RegistryEntry`] for each participant
-//! ([R11](crate::registration)), and a [`Binding`] for each idempotency key ([R12](crate::coordinator)). It
-//! also has the cluster's [`Horizon`], [`Settings`], audit trail and revoked certificates.
+//! ([R11](crate::registration)), and a [`KeyBinding`] for each idempotency key ([R12](crate::coordinator)).
+//! It also has the cluster's [`Horizon`], [`Settings`], audit trail and revoked certificates.
 //!
 //! # R1: one decision
 //!
@@ -62,7 +62,7 @@ use crate::mutants::{self, Mutant};
 use crate::{Members, ParticipantId, Timestamp, TransactionId};
 
 pub use audit::{AUDIT_TRAIL_LENGTH, AuditEntry, AuditId, CommandOutcome};
-pub use binding::{Binding, HolderId, KeySlot};
+pub use binding::{HolderId, KeyBinding, KeySlot};
 pub(crate) use binding::{Lookup, look_up};
 pub use command::{Change, Command, CommandResult, Proposal};
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
@@ -100,7 +100,7 @@ pub trait View {
     fn horizon(&self) -> Result<Horizon, Self::Error>;
 
     /// The binding in this slot, if there is one.
-    fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, Self::Error>;
+    fn binding(&self, slot: &KeySlot) -> Result<Option<KeyBinding>, Self::Error>;
 
     /// The settings of the cluster; none at [`Level::FIRST`].
     fn settings(&self) -> Result<Option<Settings>, Self::Error>;
@@ -393,7 +393,7 @@ fn register<V: View>(
 pub struct DecisionTable {
     records: BTreeMap<TransactionId, DecisionRecord>,
     registrations: BTreeMap<ParticipantId, RegistryEntry>,
-    bindings: BTreeMap<KeySlot, Binding>,
+    bindings: BTreeMap<KeySlot, KeyBinding>,
     horizon: Horizon,
     settings: Option<Settings>,
     audit_trail: BTreeMap<AuditId, AuditEntry>,
@@ -424,7 +424,7 @@ impl DecisionTable {
                 }
                 Change::Horizon(horizon) => self.horizon = horizon,
                 Change::Forgotten(transaction) => drop(self.records.remove(&transaction)),
-                Change::Binding(slot, binding) => drop(self.bindings.insert(slot, binding)),
+                Change::KeyBinding(slot, binding) => drop(self.bindings.insert(slot, binding)),
                 Change::Released(slot, _) => drop(self.bindings.remove(&slot)),
                 Change::Settings(settings) => self.settings = Some(settings),
                 Change::Audited(entry) => drop(self.audit_trail.insert(entry.id(), entry)),
@@ -437,7 +437,7 @@ impl DecisionTable {
     }
 
     /// All bindings of idempotency keys.
-    pub fn bindings(&self) -> &BTreeMap<KeySlot, Binding> {
+    pub fn bindings(&self) -> &BTreeMap<KeySlot, KeyBinding> {
         &self.bindings
     }
 
@@ -467,7 +467,7 @@ impl View for DecisionTable {
         Ok(self.horizon)
     }
 
-    fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, Infallible> {
+    fn binding(&self, slot: &KeySlot) -> Result<Option<KeyBinding>, Infallible> {
         Ok(self.bindings.get(slot).cloned())
     }
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use unanimo_core::table::{
-    Addresses, AuditEntry, Binding, ClusterIdentity, Command, CommandResult, DecisionRecord, DecisionTable,
-    Horizon, KeySlot, Level, Proposal, RegistryEntry, Revocation, Setting, View, Witness, retained_for,
+    Addresses, AuditEntry, ClusterIdentity, Command, CommandResult, DecisionRecord, DecisionTable, Horizon,
+    KeyBinding, KeySlot, Level, Proposal, RegistryEntry, Revocation, Setting, View, Witness, retained_for,
 };
 use unanimo_core::{
     AbortReason, ClientId, Decision, Generation, IdempotencyKey, Members, ParticipantId, Position,
@@ -81,8 +81,8 @@ fn bind(key: &str, number: u8, request: u8) -> Command {
     }
 }
 
-fn binding(number: u8, request: u8) -> Binding {
-    Binding {
+fn binding(number: u8, request: u8) -> KeyBinding {
+    KeyBinding {
         transaction: transaction(number),
         request_hash: hash(request),
         owner: None,
@@ -99,8 +99,8 @@ fn bind_as(client: &str, key: &str, number: u8, request: u8) -> Command {
     }
 }
 
-fn owned(client: &str, number: u8, request: u8) -> Binding {
-    Binding {
+fn owned(client: &str, number: u8, request: u8) -> KeyBinding {
+    KeyBinding {
         owner: Some(ClientId::new(client).unwrap()),
         ..binding(number, request)
     }
@@ -115,19 +115,19 @@ fn slot(key: &str, client: Option<&str>) -> KeySlot {
 }
 
 /// Tries to bind a key, and returns its resulting binding.
-fn try_bind(table: &mut DecisionTable, asked: &Command) -> Binding {
+fn try_bind(table: &mut DecisionTable, asked: &Command) -> KeyBinding {
     let applied = table.apply(asked);
     let CommandResult::Bound(binding) = applied else {
         panic!("{applied:?}")
     };
     let others = BTreeSet::new();
-    Binding { others, ..binding }
+    KeyBinding { others, ..binding }
 }
 
 /// Whether the binding in a slot is still valid.
 fn is_bound(table: &DecisionTable, slot: &KeySlot) -> bool {
     let (Ok(binding), Ok(horizon)) = (table.binding(slot), table.horizon());
-    binding.is_some_and(|Binding { transaction, .. }| {
+    binding.is_some_and(|KeyBinding { transaction, .. }| {
         !horizon.has_closed(transaction) || table.records().contains_key(&transaction)
     })
 }
@@ -457,7 +457,8 @@ fn a_key_stays_bound_until_its_first_transaction_is_forgotten() {
 #[test]
 fn keys_are_scoped_per_client() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
-    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    let mut assert_binds =
+        |asked: Command, known: KeyBinding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("a", "k", 1, 0), owned("a", 1, 0));
     assert_binds(bind_as("b", "k", 2, 0), owned("b", 2, 0));
     assert_binds(bind_as("a", "k", 3, 0), owned("a", 1, 0));
@@ -469,7 +470,8 @@ fn keys_are_scoped_per_client() {
     // Once the transaction of `a` is closed, another client takes the shared slot, and `b` keeps its
     // transaction.
     table.apply(&Command::Advance(closing_below(2)));
-    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    let mut assert_binds =
+        |asked: Command, known: KeyBinding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("c", "k", 4, 0), owned("c", 4, 0));
     assert_binds(bind_as("b", "k", 5, 0), owned("b", 2, 0));
     assert_binds(bind_as("a", "k", 5, 0), owned("a", 5, 0));
@@ -486,7 +488,8 @@ fn keys_are_scoped_per_client() {
 #[test]
 fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::OWNERSHIP)]);
-    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    let mut assert_binds =
+        |asked: Command, known: KeyBinding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("a", "k", 1, 0), owned("a", 1, 0));
     assert_binds(bind_as("b", "k", 2, 1), owned("b", 2, 1));
     assert_binds(bind_as("c", "k", 3, 2), owned("c", 3, 2));
@@ -506,7 +509,8 @@ fn a_plaintext_caller_finds_its_binding_among_those_of_all_clients() {
         let keys = vec![(slot("k", None), transaction(1))];
         table.apply(&Command::Release { keys });
     }
-    let mut assert_binds = |asked: Command, known: Binding| assert_eq!(try_bind(&mut table, &asked), known);
+    let mut assert_binds =
+        |asked: Command, known: KeyBinding| assert_eq!(try_bind(&mut table, &asked), known);
     assert_binds(bind_as("b", "k", 4, 1), owned("b", 2, 1));
     // If two clients have sent the same request, only the transaction id distinguishes them.
     assert_binds(bind_as("d", "k", 4, 1), owned("d", 4, 1));
@@ -536,7 +540,7 @@ fn clients_and_keys_with_similar_names_share_no_binding() {
 fn the_holder_of_a_certificate_binds_a_key_once_under_any_name() {
     // Returns the transaction that the key is bound to.
     let bound = |table: &mut DecisionTable, name: &str, holder: u8, number: u8| {
-        let binding = Binding {
+        let binding = KeyBinding {
             holder: Some(unanimo_core::table::HolderId([holder; 16])),
             ..owned(name, number, 0)
         };
@@ -647,7 +651,7 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
         proposal.transaction = id;
         proposal.unacknowledged = Members::new();
         let key = IdempotencyKey::new("invoice 4711").unwrap();
-        let binding = Binding {
+        let binding = KeyBinding {
             transaction: id,
             request_hash: hash(0),
             owner: None,
@@ -660,7 +664,7 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
         };
         assert_eq!(table.apply(&bind), CommandResult::Bound(binding.clone()));
         table.apply(&Command::Decide(proposal.clone()));
-        let other = Binding {
+        let other = KeyBinding {
             transaction: TransactionId::new(Timestamp::from_unix_ms(1_010_000), 2),
             ..binding.clone()
         };
@@ -935,7 +939,7 @@ fn logs() -> impl Strategy<Value = Vec<Command>> {
                 }
                 Command::Release { keys } => !keys.iter().all(|(slot, transaction)| {
                     let Ok(binding) = table.binding(slot);
-                    let is_of_transaction = |binding: Binding| binding.transaction == *transaction;
+                    let is_of_transaction = |binding: KeyBinding| binding.transaction == *transaction;
                     binding.is_some_and(is_of_transaction) && !is_bound(&table, slot)
                 }),
                 Command::Decide(_)

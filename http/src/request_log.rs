@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use unanimo_messages::BoxError;
 use unanimo_sql::redact::redacted_chain;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 #[derive(Default)]
 pub(crate) struct RequestLog {
-    database: FailureLog,
-    faults: FailureLog,
-    timeouts: FailureLog,
-    overload: FailureLog,
-    constraints: FailureLog,
+    database: LogLimiter,
+    faults: LogLimiter,
+    timeouts: LogLimiter,
+    overload: LogLimiter,
+    constraints: LogLimiter,
 }
 
 impl RequestLog {

@@ -13,7 +13,7 @@ use http::header::{
 use http::response::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use unanimo_messages::BoxError;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::cipher::{Cipher, CipherError};
 use crate::fingerprint::{Extension, Fingerprint};
@@ -118,7 +118,7 @@ impl StoredResponse {
         let mut response = Response::new(Body::from(self.content.clone()));
         *response.status_mut() = self.status;
         *response.headers_mut() = self.read_headers().map_err(|error| {
-            static LOG: FailureLog = FailureLog::new();
+            static LOG: LogLimiter = LogLimiter::new();
             if let Some(omitted) = LOG.admit() {
                 tracing::error!(%error, omitted, "a stored response is damaged");
             }

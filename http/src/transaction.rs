@@ -12,7 +12,7 @@ use thiserror::Error;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use unanimo_messages::Connection;
 use unanimo_sql::loan::Loan;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 /// The SQL transaction of a request. The handler's changes are committed together with the response, or not
 /// at all.
@@ -86,7 +86,7 @@ impl<C: Connection, S: Sync> FromRequestParts<S> for Transaction<C> {
 impl IntoResponse for NoTransaction {
     /// Logs the error, which is a bug in the service's code, and builds the response.
     fn into_response(self) -> Response {
-        static LOG: FailureLog = FailureLog::new();
+        static LOG: LogLimiter = LogLimiter::new();
         if let Some(omitted) = LOG.admit() {
             tracing::error!(error = %self, omitted, "a handler has no SQL transaction");
         }

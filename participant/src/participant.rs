@@ -16,7 +16,7 @@ use unanimo_core::participant::RecoveredBranch;
 use unanimo_core::{Generation, Position, TransactionId};
 use unanimo_journal::RunningWriter;
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 use unanimo_transport::{Clock, Credentials};
 
 use crate::backoff::Jitter;
@@ -58,7 +58,7 @@ struct Inner {
     set_aside: SetAsideBranches,
     commit_syncer: Arc<CommitSyncer>,
     in_doubt: Arc<BranchesInDoubt>,
-    bad_context_log: FailureLog,
+    bad_context_log: LogLimiter,
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
     jitter: Arc<Jitter>,

@@ -17,7 +17,7 @@ use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{
     AbortMessage, ParticipantAnswer, ParticipantReply, PrepareMessage, PrepareVote, describe,
 };
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 use unanimo_transport::{Clock, ConnectionAge, Connector, MAX_MESSAGE_BYTES, is_misdirected};
 
 use crate::database::LocalHealth;
@@ -57,7 +57,7 @@ pub(crate) struct Peers {
     clock: Arc<dyn Clock>,
     channels: Mutex<HashMap<String, (Channel, ConnectionAge)>>,
     list: Mutex<PeerList>,
-    failures: FailureLog,
+    failures: LogLimiter,
 }
 
 /// Drop guard: removes a cached channel if its call is cancelled. The connection may be dead, and TCP takes a
@@ -89,7 +89,7 @@ impl Peers {
             clock,
             channels: Mutex::default(),
             list: Mutex::default(),
-            failures: FailureLog::default(),
+            failures: LogLimiter::default(),
         }
     }
 

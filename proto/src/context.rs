@@ -39,7 +39,7 @@ pub const CALL_KEY: &str = "unanimo-call";
 pub const BRANCH_KEY: &str = "unanimo-branch";
 /// Metadata key of a reply's hold time in milliseconds, counted from the first call that joined. Sent only if
 /// it is shorter than the transaction's remaining time.
-pub const HOLD_KEY: &str = "unanimo-hold-ms";
+pub const JOIN_LIMIT_KEY: &str = "unanimo-hold-ms";
 
 /// Format version of the context, and of the report on a call without a number.
 const VERSION: &str = "1";

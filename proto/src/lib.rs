@@ -43,8 +43,8 @@ mod error;
 mod metadata;
 
 pub use context::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context, HOLD_KEY,
-    refuse_call,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context,
+    JOIN_LIMIT_KEY, refuse_call,
 };
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration,

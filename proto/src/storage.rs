@@ -11,7 +11,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use thiserror::Error;
 use unanimo_core::table::{
-    Addresses, Binding, Command, DecisionRecord, HolderId, Horizon, KeySlot, Proposal, RegistryEntry, Witness,
+    Addresses, Command, DecisionRecord, HolderId, Horizon, KeyBinding, KeySlot, Proposal, RegistryEntry,
+    Witness,
 };
 
 use unanimo_core::{
@@ -223,7 +224,7 @@ fn holder_from_disk(bytes: &[u8]) -> Result<Option<HolderId>, MalformedMessage> 
     }
 }
 
-fn binding_to_disk(binding: &Binding) -> disk::Binding {
+fn binding_to_disk(binding: &KeyBinding) -> disk::Binding {
     disk::Binding {
         transaction: transaction_to_disk(binding.transaction),
         request_hash: hash_to_wire(binding.request_hash),
@@ -236,8 +237,8 @@ fn binding_to_disk(binding: &Binding) -> disk::Binding {
     }
 }
 
-fn binding_from_disk(binding: &disk::Binding) -> Result<Binding, MalformedMessage> {
-    Ok(Binding {
+fn binding_from_disk(binding: &disk::Binding) -> Result<KeyBinding, MalformedMessage> {
+    Ok(KeyBinding {
         transaction: transaction_from_disk(&binding.transaction)?,
         request_hash: hash_from_wire(&binding.request_hash)?,
         owner: client_from_disk(&binding.owner)?,
@@ -251,12 +252,12 @@ fn binding_from_disk(binding: &disk::Binding) -> Result<Binding, MalformedMessag
 }
 
 /// Encodes the binding of an idempotency key for the table.
-pub fn encode_binding(binding: &Binding) -> Vec<u8> {
+pub fn encode_binding(binding: &KeyBinding) -> Vec<u8> {
     binding_to_disk(binding).encode_to_vec()
 }
 
 /// Decodes the binding of an idempotency key of the table.
-pub fn decode_binding(bytes: &[u8]) -> Result<Binding, UnreadableRecord> {
+pub fn decode_binding(bytes: &[u8]) -> Result<KeyBinding, UnreadableRecord> {
     Ok(binding_from_disk(&disk::Binding::decode(bytes)?)?)
 }
 

@@ -25,7 +25,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 use unanimo_journal::Disk;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 use unanimo_transport::Connector;
 
 use super::markers::{Marker, Markers};
@@ -119,7 +119,7 @@ impl Bootstrap {
     async fn find_cluster(&self) -> Result<(), BootstrapError> {
         let mut is_new = self.markers.has(Marker::Waiting)?;
         let mut peers = self.configured_peers()?;
-        let waiting_log = FailureLog::once_per(LOG_INTERVAL);
+        let waiting_log = LogLimiter::once_per(LOG_INTERVAL);
         loop {
             let replies: Vec<PeerReply> = join_all(peers.iter().map(|peer| self.poll(peer))).await;
             // Checks after the replies have arrived, because this node may have received a log meanwhile. A

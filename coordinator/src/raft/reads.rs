@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
-    AuditEntry, AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry,
+    AuditEntry, AuditId, CommandOutcome, DecisionRecord, Horizon, KeyBinding, KeySlot, RegistryEntry,
     Revocation, Settings,
 };
 use unanimo_core::{ParticipantId, TransactionId};
@@ -78,7 +78,7 @@ impl Replica {
     }
 
     /// The binding in the slot of an idempotency key.
-    pub(crate) fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
+    pub(crate) fn binding(&self, slot: &KeySlot) -> Result<Option<KeyBinding>, ReadTableError> {
         self.shared.storage.read(|table| layout::binding(table, slot))
     }
 

@@ -147,7 +147,7 @@ pub(super) fn handle_resolution(
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
             return release(transaction, done.unwrap_or(Work::Read), &reason, reply);
         }
-        (Resolution::NoWithHolds { reason, redo }, _) => {
+        (Resolution::NoWithLocks { reason, redo }, _) => {
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
             return release(transaction, Work::Held { redo }, &reason, reply);
         }
@@ -183,7 +183,7 @@ pub(super) fn handle_interrupted_resolution(
     resolution: Resolution,
 ) -> Transition {
     let work = match resolution {
-        Resolution::Yes { redo } | Resolution::NoWithHolds { redo, .. } => Work::Held { redo },
+        Resolution::Yes { redo } | Resolution::NoWithLocks { redo, .. } => Work::Held { redo },
         Resolution::ReadOnly | Resolution::No { .. } => done.unwrap_or(Work::Read),
         // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator
         // redelivers the Abort.

@@ -102,7 +102,7 @@ pub enum Resolution {
         reason: String,
     },
     /// The resource manager votes No after it has taken locks, which have to be released.
-    NoWithHolds {
+    NoWithLocks {
         /// Why the vote is No.
         reason: String,
         /// The redo data of the locks.

@@ -7,20 +7,20 @@ use std::collections::BTreeSet;
 
 use super::{CommitRequest, CommitStep, Freshness, Node, Refusal, commit};
 use crate::mutants::{self, Mutant};
-use crate::table::{Binding, Lookup, View as _, look_up};
+use crate::table::{KeyBinding, Lookup, View as _, look_up};
 use crate::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
 /// The next step of a leader for a request under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyStep {
     /// The key is bound: continue with [`resolve_key`].
-    Bound(Binding),
+    Bound(KeyBinding),
     /// Call [`bind_key`] again after a read barrier.
     ReadBarrier,
     /// Propose this binding, then call [`resolve_key`] with the binding that the table has recorded.
     Bind {
         /// The transaction to bind the key to.
-        binding: Binding,
+        binding: KeyBinding,
         /// Whether the request starts a new transaction. If so, admission control must precede the proposal,
         /// so that a refused request binds no key.
         starts: bool,
@@ -37,7 +37,7 @@ pub fn bind_key<N: Node>(
     freshness: Freshness,
 ) -> Result<KeyStep, N::Error> {
     let request_hash = request.hash();
-    let binding = Binding {
+    let binding = KeyBinding {
         transaction,
         request_hash,
         owner: client.cloned(),
@@ -69,7 +69,7 @@ pub fn bind_key<N: Node>(
 /// then gets the outcome of the bound transaction.
 pub fn resolve_key<N: Node>(
     node: &N,
-    binding: &Binding,
+    binding: &KeyBinding,
     transaction: TransactionId,
     request: &Request,
 ) -> Result<Option<Decision>, N::Error> {

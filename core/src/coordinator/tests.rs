@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::table::{
-    Addresses, Binding, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, RegistryEntry,
+    Addresses, ClusterIdentity, Command, DecisionTable, Horizon, KeyBinding, Level, Proposal, RegistryEntry,
     Setting, Witness,
 };
 use crate::{AbortReason, Decision, Generation, IdempotencyKey, Operation, Position, Request, RequestHash};
@@ -205,7 +205,7 @@ fn a_key_is_bound_before_its_transaction_starts_and_stands_for_one_request() {
 
     // The transaction of the first request is closed, and another request has taken the key.
     node.close();
-    let later = Binding {
+    let later = KeyBinding {
         transaction: TransactionId::new(NOW, 8),
         request_hash: other.hash(),
         owner: None,

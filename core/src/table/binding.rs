@@ -21,7 +21,7 @@ use crate::{ClientId, IdempotencyKey, RequestHash, TransactionId};
 /// The binding of an idempotency key. It is recorded before any message is sent to a member, so that a new
 /// leader finds the only transaction that may have been started under the key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Binding {
+pub struct KeyBinding {
     /// The only transaction that may run under the key.
     pub transaction: TransactionId,
     /// Hash of the request.
@@ -68,19 +68,23 @@ impl KeySlot {
 #[derive(Debug)]
 pub(crate) enum Lookup {
     /// The key is bound to this transaction.
-    Bound(Binding),
+    Bound(KeyBinding),
     /// The key is free.
     Free {
         /// The slot for a new binding.
         slot: KeySlot,
         /// The binding of a forgotten transaction, if the slot has one.
-        former: Option<Binding>,
+        former: Option<KeyBinding>,
     },
 }
 
 /// Looks up a key. `asked` is the binding that the caller would create; it has no owner if the caller does
 /// not use TLS.
-pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) -> Result<Lookup, V::Error> {
+pub(crate) fn look_up<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    asked: &KeyBinding,
+) -> Result<Lookup, V::Error> {
     let shared = KeySlot::from(key.clone());
     let Some(client) = &asked.owner else {
         return look_in_all(view, shared, asked);
@@ -92,7 +96,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
         free @ Lookup::Free { .. } => free,
     };
     Ok(match look_in(view, shared)? {
-        Lookup::Bound(Binding {
+        Lookup::Bound(KeyBinding {
             owner: Some(owner), ..
         }) if owner != *client => own,
         found => found,
@@ -101,7 +105,7 @@ pub(crate) fn look_up<V: View>(view: &V, key: &IdempotencyKey, asked: &Binding) 
 
 /// Looks up a key for a caller without TLS. The caller may be any client, so its binding is found by
 /// transaction id or request hash.
-fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lookup, V::Error> {
+fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &KeyBinding) -> Result<Lookup, V::Error> {
     let key = shared.key.clone();
     let found = look_in(view, shared)?;
     let bound = bound_by_all(view, &key, &found)?;
@@ -113,7 +117,7 @@ fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lo
         (Some(own), None) => Lookup::Bound(own.clone()),
         // Two clients have bound equal requests, so the caller could get the other client's outcome.
         // `RequestHash::NONE` matches no request, so the coordinator refuses the caller.
-        (Some(either), Some(_)) => Lookup::Bound(Binding {
+        (Some(either), Some(_)) => Lookup::Bound(KeyBinding {
             request_hash: RequestHash::NONE,
             ..either.clone()
         }),
@@ -122,7 +126,11 @@ fn look_in_all<V: View>(view: &V, shared: KeySlot, asked: &Binding) -> Result<Lo
 }
 
 /// The bindings of a key for all clients. `shared` is the content of the key's shared slot.
-fn bound_by_all<V: View>(view: &V, key: &IdempotencyKey, shared: &Lookup) -> Result<Vec<Binding>, V::Error> {
+fn bound_by_all<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    shared: &Lookup,
+) -> Result<Vec<KeyBinding>, V::Error> {
     let (mut bound, others) = match shared {
         Lookup::Bound(first) => (vec![first.clone()], &first.others),
         Lookup::Free {
@@ -139,7 +147,11 @@ fn bound_by_all<V: View>(view: &V, key: &IdempotencyKey, shared: &Lookup) -> Res
 }
 
 /// The binding that the holder of a certificate has made of a key, under any name.
-fn bound_by<V: View>(view: &V, key: &IdempotencyKey, holder: HolderId) -> Result<Option<Binding>, V::Error> {
+fn bound_by<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    holder: HolderId,
+) -> Result<Option<KeyBinding>, V::Error> {
     let bound = bound_by_all(view, key, &look_in(view, key.clone().into())?)?;
     Ok(bound.into_iter().find(|one| one.holder == Some(holder)))
 }
@@ -154,7 +166,7 @@ fn look_in<V: View>(view: &V, slot: KeySlot) -> Result<Lookup, V::Error> {
 
 /// A key is free once its transaction is closed and has no record: it was forgotten, or never decided and
 /// never will be.
-fn is_free<V: View>(view: &V, binding: &Binding) -> Result<bool, V::Error> {
+fn is_free<V: View>(view: &V, binding: &KeyBinding) -> Result<bool, V::Error> {
     let closed = view.horizon()?.has_closed(binding.transaction);
     Ok(closed && view.record(binding.transaction)?.is_none())
 }
@@ -162,11 +174,11 @@ fn is_free<V: View>(view: &V, binding: &Binding) -> Result<bool, V::Error> {
 pub(super) fn bind<V: View>(
     view: &V,
     key: &IdempotencyKey,
-    binding: &Binding,
+    binding: &KeyBinding,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
     let has_owner = binding.owner.is_some() && has_reached(view, Level::OWNERSHIP)?;
     let has_holder = has_owner && binding.holder.is_some() && has_reached(view, Level::KEY_HOLDERS)?;
-    let binding = Binding {
+    let binding = KeyBinding {
         owner: binding.owner.clone().filter(|_| has_owner),
         holder: binding.holder.filter(|_| has_holder),
         ..binding.clone()
@@ -198,14 +210,14 @@ pub(super) fn bind<V: View>(
         if let Some(mut first) = view.binding(&shared)?
             && first.others.insert(client.clone())
         {
-            changes.push(Change::Binding(shared, first));
+            changes.push(Change::KeyBinding(shared, first));
         }
     }
-    let bound = Binding {
+    let bound = KeyBinding {
         others,
         ..binding.clone()
     };
-    changes.push(Change::Binding(slot, bound));
+    changes.push(Change::KeyBinding(slot, bound));
     Ok((changes, CommandResult::Bound(binding)))
 }
 
@@ -238,7 +250,7 @@ fn refill<V: View>(
         let own = KeySlot::of(&shared.key, &client);
         if let Lookup::Bound(binding) = look_in(view, own.clone())? {
             let released = Change::Released(own, binding.transaction);
-            let moved = Change::Binding(shared.clone(), Binding { others, ..binding });
+            let moved = Change::KeyBinding(shared.clone(), KeyBinding { others, ..binding });
             return Ok(vec![released, moved]);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AuditEntry, AuditId, Binding, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation, Setting,
+    AuditEntry, AuditId, DecisionRecord, Horizon, KeyBinding, KeySlot, RegistryEntry, Revocation, Setting,
     Settings, Witness,
 };
 use crate::access::SerialNumber;
@@ -77,7 +77,7 @@ pub enum Command {
         /// The idempotency key that the client chose.
         key: IdempotencyKey,
         /// The transaction, its request and its client.
-        binding: Binding,
+        binding: KeyBinding,
     },
     /// Release each key that is still bound to its transaction, if the transaction is forgotten.
     Release {
@@ -127,7 +127,7 @@ pub enum CommandResult {
     /// The table has forgotten the eligible transactions.
     Forgotten,
     /// The binding of the key: the proposed or an earlier one.
-    Bound(Binding),
+    Bound(KeyBinding),
     /// The table has released the eligible keys.
     Released,
     /// The participant is registered.
@@ -167,7 +167,7 @@ pub enum Change {
     /// The decision record of a transaction is removed.
     Forgotten(TransactionId),
     /// A key is bound to a transaction.
-    Binding(KeySlot, Binding),
+    KeyBinding(KeySlot, KeyBinding),
     /// A key is released from this transaction.
     Released(KeySlot, TransactionId),
     /// The settings of the cluster.

@@ -31,7 +31,7 @@ impl Level {
     pub const SHARED_JOURNAL: Self = Self(2);
     /// The commands of operators are [recorded](super::AuditEntry), and certificates can be revoked.
     pub const AUDIT: Self = Self(3);
-    /// Idempotency keys belong to [clients](super::Binding::owner), and revocations to the
+    /// Idempotency keys belong to [clients](super::KeyBinding::owner), and revocations to the
     /// [certificate](super::Revocation::by) that made them.
     pub const OWNERSHIP: Self = Self(4);
     /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether
@@ -44,7 +44,7 @@ impl Level {
     pub const RECEIPTS: Self = Self(6);
     /// Replies name the cluster's identity, so that clients can pin it.
     pub const PINNING: Self = Self(6);
-    /// A key also belongs to the [holder](super::Binding::holder) of the certificate, whatever name a node
+    /// A key also belongs to the [holder](super::KeyBinding::holder) of the certificate, whatever name a node
     /// gives it.
     pub const KEY_HOLDERS: Self = Self(6);
     /// A new generation of a participant [waits](crate::succession) while the registered one runs.

@@ -8,7 +8,7 @@ use unanimo_core::coordinator::{
     Refusal, WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
 };
 use unanimo_core::table::{
-    Binding, Command, CommandResult, DecisionRecord, DecisionTable, Proposal, View as _, retained_for,
+    Command, CommandResult, DecisionRecord, DecisionTable, KeyBinding, Proposal, View as _, retained_for,
 };
 use unanimo_core::{
     AbortReason, Decision, IdempotencyKey, Limits, Members, Timestamp, Transaction, TransactionEffect,
@@ -103,7 +103,7 @@ impl State {
     }
 
     /// Runs a request if its key is bound to it (R12).
-    fn submit_bound(&mut self, model: &Protocol, node: u8, request: u8, binding: &Binding) {
+    fn submit_bound(&mut self, model: &Protocol, node: u8, request: u8, binding: &KeyBinding) {
         let (id, asked) = (
             model.names.id(model.names.transaction_of(request)),
             model.names.request(request),

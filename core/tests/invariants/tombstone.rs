@@ -65,7 +65,7 @@ fn aborted_branch(event: &Event) -> Option<(&ParticipantId, TransactionId)> {
         Event::ResourceFinished {
             at,
             work,
-            finished: WorkResult::Resolved(Resolution::No { .. } | Resolution::NoWithHolds { .. }),
+            finished: WorkResult::Resolved(Resolution::No { .. } | Resolution::NoWithLocks { .. }),
         } => Some((at, work.transaction())),
         _ => None,
     }

@@ -183,7 +183,7 @@ impl Coverage {
                 finished: WorkResult::Resolved(voted),
                 ..
             } => match voted {
-                Resolution::NoWithHolds { .. } => self.increment("join: refused by the vote"),
+                Resolution::NoWithLocks { .. } => self.increment("join: refused by the vote"),
                 Resolution::ReadOnly => self.increment("join: without changes by the vote"),
                 Resolution::Yes { .. }
                 | Resolution::No { .. }

@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 
 use unanimo_core::coordinator::{Freshness, KeyStep, Refusal, bind_key, resolve_key};
-use unanimo_core::table::{Binding, Command};
+use unanimo_core::table::{Command, KeyBinding};
 use unanimo_core::{IdempotencyKey, Request, TransactionId};
 
 use super::World;
@@ -41,14 +41,14 @@ impl World {
 
     /// The table has applied the binding that this node proposed for a transaction, or has kept an earlier
     /// one.
-    pub(crate) fn handle_binding(&mut self, node: usize, proposed_for: TransactionId, binding: &Binding) {
+    pub(crate) fn handle_binding(&mut self, node: usize, proposed_for: TransactionId, binding: &KeyBinding) {
         let waiting = &mut self.coordinator_mut(node).awaiting_binding;
         let index = waiting.iter().position(|asked| asked.transaction == proposed_for);
         let asked = waiting.remove(index.expect("a request waits for each proposed binding"));
         self.submit_bound(node, &asked, binding);
     }
 
-    fn submit_bound(&mut self, node: usize, asked: &KeyedRequest, binding: &Binding) {
+    fn submit_bound(&mut self, node: usize, asked: &KeyedRequest, binding: &KeyBinding) {
         let rules = Rules::new(self.raft.table(), self.coordinator(node));
         let resolved = resolve_key(&rules, binding, asked.transaction, &asked.request);
         let (at, key) = (self.coordinator(node).node_run, &asked.key);

@@ -67,7 +67,7 @@ impl fmt::Display for WorkResult {
             Self::Resolved(Resolution::Yes { .. }) => f.write_str("Yes"),
             Self::Resolved(Resolution::ReadOnly) => f.write_str("ReadOnly"),
             Self::Resolved(Resolution::No { reason }) => write!(f, "No({reason})"),
-            Self::Resolved(Resolution::NoWithHolds { reason, .. }) => write!(f, "No({reason}), with holds"),
+            Self::Resolved(Resolution::NoWithLocks { reason, .. }) => write!(f, "No({reason}), with holds"),
             Self::Resolved(Resolution::Promised(_) | Resolution::Committed { .. }) => {
                 f.write_str("done by another process")
             }
@@ -161,7 +161,7 @@ impl Resource {
     fn vote(&mut self, transaction: TransactionId, redo: &Bytes) -> Resolution {
         let redo = redo.clone();
         match &redo[..] {
-            b"unfit" => Resolution::NoWithHolds {
+            b"unfit" => Resolution::NoWithLocks {
                 reason: "unfit".to_owned(),
                 redo,
             },

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::net::lookup_host;
 use tokio::time::Instant;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 /// The duration from which a lookup counts as slow.
 const SLOW_LOOKUP: Duration = Duration::from_millis(500);
@@ -45,7 +45,7 @@ struct Resolver(Arc<Mutex<SlowLookups>>);
 struct SlowLookups {
     /// The addresses of each host, with the time of their arrival.
     answers: HashMap<String, (Vec<SocketAddr>, Instant)>,
-    log: FailureLog,
+    log: LogLimiter,
 }
 
 impl Resolver {

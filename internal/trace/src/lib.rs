@@ -21,10 +21,10 @@
 //!
 //! Attributes are ids and names, never payloads, keys or other content of callers.
 //!
-//! A failure that lasts would be logged by every call. Each crate limits such lines with a [`FailureLog`].
+//! A failure that lasts would be logged by every call. Each crate limits such lines with a [`LogLimiter`].
 
 mod context;
-mod failure_log;
+mod log_limiter;
 #[cfg(not(feature = "otlp"))]
 mod passing;
 #[cfg(feature = "otlp")]
@@ -34,7 +34,7 @@ use std::fmt::Display;
 use std::pin::Pin;
 
 pub use context::TraceContext;
-pub use failure_log::FailureLog;
+pub use log_limiter::LogLimiter;
 #[cfg(not(feature = "otlp"))]
 pub use passing::Span;
 #[cfg(feature = "otlp")]

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use unanimo_core::{causes, panic_text};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
-use unanimo_trace::{FailureLog, Span, SpanKind, TraceContext};
+use unanimo_trace::{LogLimiter, Span, SpanKind, TraceContext};
 
 use super::database_watch::{DatabaseWatch, WatchedDatabase};
 use super::metrics::ConsumerMetrics;
@@ -69,8 +69,8 @@ pub(super) struct Work<D: Database> {
     handler: Handler,
     running: Semaphore,
     /// Rate limits for dead letters that are retried, and for those that need an operator.
-    warnings: FailureLog,
-    errors: FailureLog,
+    warnings: LogLimiter,
+    errors: LogLimiter,
 }
 
 /// The result for a message in memory.
@@ -140,8 +140,8 @@ impl<D: Database> Work<D> {
             ),
             metrics: ConsumerMetrics::new(consumer),
             room_needed: Notify::new(),
-            warnings: FailureLog::default(),
-            errors: FailureLog::default(),
+            warnings: LogLimiter::default(),
+            errors: LogLimiter::default(),
             mapping,
             handler,
             inbox,

@@ -13,7 +13,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::message::Message;
 use crate::outage::Causes;
@@ -63,7 +63,7 @@ pub(crate) struct RelaySession {
     /// When the database last answered all calls of an iteration.
     answered_at: watch::Sender<Instant>,
     /// The rate limit of each log line, by its text.
-    log_limits: HashMap<String, FailureLog>,
+    log_limits: HashMap<String, LogLimiter>,
     /// The logged causes of each topic's outage.
     causes: HashMap<String, Causes>,
 }
@@ -245,7 +245,7 @@ impl RelaySession {
         let limit = self
             .log_limits
             .entry(text)
-            .or_insert(FailureLog::once_per(REPORT_INTERVAL));
+            .or_insert(LogLimiter::once_per(REPORT_INTERVAL));
         limit.admit().is_some()
     }
 }

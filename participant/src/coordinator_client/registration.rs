@@ -80,7 +80,7 @@ pub(super) async fn register_once(
     credentials: Option<&Credentials>,
     registering: &RegisterMessage,
 ) -> Result<RegistrationReceipt, CallError> {
-    let receipt = client.register_at(registering, CALL_TIMEOUT).await?;
+    let receipt = client.register(registering, CALL_TIMEOUT).await?;
     if let Some(credentials) = credentials {
         credentials.revoke(receipt.revoked.clone());
     }

@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 use unanimo_core::{BUSY, HoldId, ParticipantId};
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::ResourceError;
 
@@ -30,7 +30,7 @@ pub(super) struct ExpiredHolds {
     /// How long a search waits for the first attempt that hangs. The wait halves with each further attempt
     /// that hangs, so the total stays below twice this duration.
     wait: Duration,
-    failures: Arc<FailureLog>,
+    failures: Arc<LogLimiter>,
 }
 
 /// The outcome of a search for expired holds.
@@ -179,7 +179,7 @@ async fn await_release(
     participant: ParticipantId,
     hold: HoldId,
     releasing: impl Future<Output = Result<bool, ResourceError>>,
-    failures: Arc<FailureLog>,
+    failures: Arc<LogLimiter>,
 ) -> bool {
     let Err(error) = releasing.await else { return true };
     if let Some(omitted) = failures.admit() {

@@ -21,7 +21,7 @@ mod promise_checks;
 pub mod reservations;
 mod sweep;
 
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::TransactionId;
 
@@ -38,7 +38,7 @@ pub use unanimo_transport::exchange::yield_to_ready_tasks;
 
 pub use crate::resource_manager::queue_deadline;
 
-static SQL_FAULTS: FailureLog = FailureLog::new();
+static SQL_FAULTS: LogLimiter = LogLimiter::new();
 
 /// Logs an error such as a missing column, a revoked privilege or a full disk, with a rate limit for the
 /// process. In an operation such an error causes a No, whose reason reaches only the initiator, but an

@@ -39,7 +39,7 @@ impl FolderJournal {
         Some(match (self.calls.vote(transaction, redo).await?, &self.binding) {
             (Resolution::Yes { redo }, Some(binding)) if binding.is_empty_yes(transaction).await? => {
                 let reason = EMPTY_YES.to_owned();
-                Resolution::NoWithHolds { reason, redo }
+                Resolution::NoWithLocks { reason, redo }
             }
             (resolution, _) => resolution,
         })

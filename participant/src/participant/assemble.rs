@@ -17,7 +17,7 @@ use unanimo_core::{Address, Generation};
 use unanimo_journal::{Disk, RunningWriter};
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_table::Table;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 use unanimo_transport::{Clock, Connector, Credentials, PlainText, TlsConnector};
 
 use super::{Backend, DatabaseBackend, FolderBackend, Inner, Participant};
@@ -375,7 +375,7 @@ impl Assembly {
             ended_transactions: dependencies.ended,
             branches,
             in_doubt: dependencies.in_doubt,
-            bad_context_log: FailureLog::default(),
+            bad_context_log: LogLimiter::default(),
             lifecycle: self.lifecycle,
             counters: dependencies.counters,
             jitter: self.jitter,

@@ -166,7 +166,7 @@ impl ResourceCalls {
             Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
                 // `abort` needs the new redo, because only the new redo names the holds of this operation.
                 let reason = self.oversized_redo(&redo);
-                return Some(Resolution::NoWithHolds { reason, redo });
+                return Some(Resolution::NoWithLocks { reason, redo });
             }
             Ok(Preparation::Yes { redo }) => return Some(Resolution::Yes { redo }),
             Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
@@ -200,7 +200,7 @@ impl ResourceCalls {
             // The branch's holds are unknown after the failure, so `abort` has to release any that exist.
             Err(failure) => (self.supervisor.reason_if_survivable(failure)?, work_redo),
         };
-        Some(Resolution::NoWithHolds {
+        Some(Resolution::NoWithLocks {
             reason: truncate_reason(reason),
             redo,
         })

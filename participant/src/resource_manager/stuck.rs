@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::Instant;
 use unanimo_core::{ParticipantId, TransactionId};
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::StopReason;
 
@@ -125,8 +125,8 @@ pub(crate) struct StuckBranches {
     /// Notified when a branch is set aside.
     newly_set_aside: Notify,
     /// Rate limits, because in an outage of the resource manager every branch gets stuck.
-    alarm_log: FailureLog,
-    recovery_log: FailureLog,
+    alarm_log: LogLimiter,
+    recovery_log: LogLimiter,
 }
 
 struct StuckState {
@@ -176,8 +176,8 @@ impl StuckBranches {
             count: AtomicUsize::new(0),
             released: Notify::new(),
             newly_set_aside: Notify::new(),
-            alarm_log: FailureLog::default(),
-            recovery_log: FailureLog::default(),
+            alarm_log: LogLimiter::default(),
+            recovery_log: LogLimiter::default(),
         }
     }
 

@@ -10,7 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_core::participant::Backoff;
 use unanimo_core::{BUSY, TransactionId, error_chain};
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use crate::backoff::Jitter;
 use crate::blocking::run_blocking;
@@ -58,9 +58,9 @@ impl CallFailure {
 pub(crate) struct CallSupervisor {
     lifecycle: Arc<Lifecycle>,
     counters: Arc<Counters>,
-    failures: FailureLog,
+    failures: LogLimiter,
     /// Panics have their own rate limit, so that the warnings of an outage cannot suppress their log lines.
-    panics: FailureLog,
+    panics: LogLimiter,
     jitter: Arc<Jitter>,
     max_backoff: Duration,
     /// Keeps failures for the next start. None without a data folder, where a start recovers no branches.
@@ -78,8 +78,8 @@ impl CallSupervisor {
         Self {
             lifecycle: Arc::clone(lifecycle),
             counters: Arc::clone(counters),
-            failures: FailureLog::default(),
-            panics: FailureLog::default(),
+            failures: LogLimiter::default(),
+            panics: LogLimiter::default(),
             jitter: Arc::clone(jitter),
             max_backoff,
             store,

@@ -14,8 +14,8 @@ use tonic::server::NamedService;
 use tower::{Layer, Service};
 use unanimo_core::CallNumber;
 use unanimo_proto::{
-    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, CallWork, Context, ErrorReason, HOLD_KEY,
-    refusal, refuse_call, whole_milliseconds,
+    BRANCH_KEY, BadContext, BranchReport, BranchState, CONTEXT_KEY, CallWork, Context, ErrorReason,
+    JOIN_LIMIT_KEY, refusal, refuse_call, whole_milliseconds,
 };
 use unanimo_trace::{Span, TraceContext};
 
@@ -131,7 +131,7 @@ where
             if let Some(join_time) = join_time {
                 response
                     .headers_mut()
-                    .insert(HOLD_KEY, whole_milliseconds(join_time).into());
+                    .insert(JOIN_LIMIT_KEY, whole_milliseconds(join_time).into());
             }
             Ok::<_, S::Error>(response)
         };

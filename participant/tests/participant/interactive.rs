@@ -12,7 +12,7 @@ use unanimo_client::{
 use unanimo_core::Vote;
 use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
-use unanimo_proto::{BRANCH_KEY, CONTEXT_KEY, Context, ErrorReason, HOLD_KEY};
+use unanimo_proto::{BRANCH_KEY, CONTEXT_KEY, Context, ErrorReason, JOIN_LIMIT_KEY};
 use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::join::{commit, vote};
@@ -205,7 +205,7 @@ async fn a_participant_with_a_shorter_hold_time_reports_it() {
     let (participant, _) = world.start_with(options).await;
     let tx = begin(&world).await;
     let response = call(tx.layer(), &participant, "yes").await;
-    assert_eq!(response.headers()[HOLD_KEY], "500");
+    assert_eq!(response.headers()[JOIN_LIMIT_KEY], "500");
     wait_until("the holds are released", async || {
         world.recorder.holds().is_empty()
     })
@@ -218,7 +218,7 @@ async fn a_participant_with_a_shorter_hold_time_reports_it() {
     let world = World::new();
     let (participant, _) = world.start().await;
     let response = call(begin(&world).await.layer(), &participant, "yes").await;
-    assert!(!response.headers().contains_key(HOLD_KEY));
+    assert!(!response.headers().contains_key(JOIN_LIMIT_KEY));
 }
 
 #[tokio::test]

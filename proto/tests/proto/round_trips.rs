@@ -8,7 +8,7 @@ use prost::Message as _;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{
-    Addresses, AuditEntry, Binding, ClusterIdentity, Command, DecisionRecord, Horizon, KeySlot, Level,
+    Addresses, AuditEntry, ClusterIdentity, Command, DecisionRecord, Horizon, KeyBinding, KeySlot, Level,
     Proposal, RegistryEntry, Revocation, Setting, Witness,
 };
 use unanimo_core::{
@@ -275,11 +275,11 @@ fn client() -> impl Strategy<Value = ClientId> {
     participant().prop_map(|name| ClientId::new(name.as_str()).unwrap())
 }
 
-fn binding() -> impl Strategy<Value = Binding> {
+fn binding() -> impl Strategy<Value = KeyBinding> {
     let others = prop::collection::btree_set(client(), 0..3);
     let holder = prop::option::of(any::<[u8; 16]>().prop_map(unanimo_core::table::HolderId));
     let parts = (transaction(), hash(), prop::option::of(client()), holder, others);
-    parts.prop_map(|(transaction, request_hash, owner, holder, others)| Binding {
+    parts.prop_map(|(transaction, request_hash, owner, holder, others)| KeyBinding {
         holder,
         transaction,
         request_hash,
@@ -388,7 +388,7 @@ proptest! {
     #[test]
     fn bindings_round_trip_and_ownerless_bindings_have_a_stable_encoding(binding in binding()) {
         prop_assert_eq!(&decode_binding(&encode_binding(&binding)).unwrap(), &binding);
-        let unowned = Binding { owner: None, holder: None, others: Default::default(), ..binding };
+        let unowned = KeyBinding { owner: None, holder: None, others: Default::default(), ..binding };
         // Fields 1 and 2: an id of 16 bytes, and a hash of 32.
         let id = unowned.transaction.as_u128().to_be_bytes();
         let stored = [&[0x0a, 16][..], &id, &[0x12, 32], unowned.request_hash.as_bytes()].concat();

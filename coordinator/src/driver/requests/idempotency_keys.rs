@@ -1,7 +1,7 @@
 //! Requests under idempotency keys (R12).
 
 use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, resolve_key};
-use unanimo_core::table::{Binding, Command, CommandResult, HolderId, Level};
+use unanimo_core::table::{Command, CommandResult, HolderId, KeyBinding, Level};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
 
 use crate::driver::transaction_usage::InFlightSlot;
@@ -34,7 +34,7 @@ impl Driver {
         (key, client, holder): (IdempotencyKey, Option<ClientId>, Option<HolderId>),
         transaction: TransactionId,
         request: &Request,
-    ) -> Result<(Binding, Option<InFlightSlot>), DriverError> {
+    ) -> Result<(KeyBinding, Option<InFlightSlot>), DriverError> {
         let shared = &self.shared;
         let holder = holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
         let mut freshness = Freshness::Applied;
@@ -49,7 +49,7 @@ impl Driver {
             )? {
                 KeyStep::Bound(binding) => return Ok((binding, None)),
                 KeyStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
-                KeyStep::Bind { binding, starts } => break (Binding { holder, ..binding }, starts),
+                KeyStep::Bind { binding, starts } => break (KeyBinding { holder, ..binding }, starts),
             }
         };
         let slot = starts

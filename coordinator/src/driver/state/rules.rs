@@ -7,8 +7,8 @@ use std::time::Duration;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::coordinator::{Node, Refusal};
 use unanimo_core::table::{
-    AuditId, Binding, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation, Settings,
-    View, Witness,
+    AuditId, CommandOutcome, DecisionRecord, Horizon, KeyBinding, KeySlot, RegistryEntry, Revocation,
+    Settings, View, Witness,
 };
 use unanimo_core::{Limits, ParticipantId, Timestamp, TransactionId};
 
@@ -67,7 +67,7 @@ impl View for Replica {
         self.horizon().map_err(DriverError::storage)
     }
 
-    fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, DriverError> {
+    fn binding(&self, slot: &KeySlot) -> Result<Option<KeyBinding>, DriverError> {
         self.binding(slot).map_err(DriverError::storage)
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
-    AuditId, Binding, Change, CommandOutcome, DecisionRecord, Horizon, KeySlot, RegistryEntry, Revocation,
+    AuditId, Change, CommandOutcome, DecisionRecord, Horizon, KeyBinding, KeySlot, RegistryEntry, Revocation,
     Settings, View, Witness,
 };
 use unanimo_core::{ParticipantId, TransactionId};
@@ -100,7 +100,7 @@ impl<'a> IndexedBatch<'a> {
                     .remove(record_key(transaction))
                     .remove(unended_key(transaction));
             }
-            Change::Binding(slot, binding) => {
+            Change::KeyBinding(slot, binding) => {
                 let encoded = encode_binding(&binding);
                 self.bytes += SMALL_BYTES + encoded.len();
                 put_binding(&mut self.batch, binding_key(&slot), encoded, binding.transaction);
@@ -212,7 +212,7 @@ impl View for IndexedBatch<'_> {
         Ok(horizon)
     }
 
-    fn binding(&self, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
+    fn binding(&self, slot: &KeySlot) -> Result<Option<KeyBinding>, ReadTableError> {
         let key = binding_key(slot);
         match self.batch.change(&key) {
             Some(encoded) => Ok(encoded.map(decode_binding).transpose()?),

@@ -25,7 +25,7 @@ use std::io;
 use thiserror::Error;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{
-    AUDIT_TRAIL_LENGTH, Addresses, AuditEntry, AuditId, Binding, CommandOutcome, DecisionRecord, Horizon,
+    AUDIT_TRAIL_LENGTH, Addresses, AuditEntry, AuditId, CommandOutcome, DecisionRecord, Horizon, KeyBinding,
     KeySlot, RegistryEntry, Revocation,
 };
 use unanimo_core::{ClientId, IdempotencyKey, ParticipantId, TransactionId};
@@ -261,12 +261,15 @@ pub(in crate::raft) fn horizon(table: &dyn Table) -> Result<Horizon, ReadTableEr
     Ok(read(table, HORIZON.0, decode_horizon)?.unwrap_or_default())
 }
 
-pub(in crate::raft) fn binding(table: &dyn Table, slot: &KeySlot) -> Result<Option<Binding>, ReadTableError> {
+pub(in crate::raft) fn binding(
+    table: &dyn Table,
+    slot: &KeySlot,
+) -> Result<Option<KeyBinding>, ReadTableError> {
     binding_at(table, &binding_key(slot))
 }
 
 /// Reads the binding under a [`binding_key`].
-pub(super) fn binding_at(table: &dyn Table, key: &[u8]) -> Result<Option<Binding>, ReadTableError> {
+pub(super) fn binding_at(table: &dyn Table, key: &[u8]) -> Result<Option<KeyBinding>, ReadTableError> {
     read(table, key, decode_binding)
 }
 

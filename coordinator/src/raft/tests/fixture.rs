@@ -7,7 +7,7 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt;
-use unanimo_core::table::{Addresses, Binding, Command, KeySlot, Proposal, RegistryEntry, Witness};
+use unanimo_core::table::{Addresses, Command, KeyBinding, KeySlot, Proposal, RegistryEntry, Witness};
 use unanimo_core::{
     ClientId, ClusterId, Decision, Generation, IdempotencyKey, Members, ParticipantId, Position, RequestHash,
     Timestamp, TransactionId,
@@ -85,7 +85,7 @@ pub(super) fn bind(number: u64, of: u64) -> Command {
 /// Binds key `number` to transaction `of` for a client. Client 0 is a plaintext caller without a name.
 pub(super) fn bind_as(client: u64, number: u64, of: u64) -> Command {
     let KeySlot { key, client } = slot(number, client);
-    let binding = Binding {
+    let binding = KeyBinding {
         transaction: transaction(of),
         request_hash: RequestHash::of_members(&members([of])),
         owner: client,

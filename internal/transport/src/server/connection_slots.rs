@@ -12,7 +12,7 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use super::LOG_INTERVAL;
 
@@ -35,7 +35,7 @@ pub(super) struct ConnectionSlots {
     /// Slots that only nodes may keep after the handshake.
     for_nodes: usize,
     taken: Mutex<SlotUsage>,
-    refusal_log: FailureLog,
+    refusal_log: LogLimiter,
 }
 
 #[derive(Debug, Default)]
@@ -84,7 +84,7 @@ impl ConnectionSlots {
             limit,
             for_nodes,
             taken: Mutex::default(),
-            refusal_log: FailureLog::once_per(LOG_INTERVAL),
+            refusal_log: LogLimiter::once_per(LOG_INTERVAL),
         })
     }
 

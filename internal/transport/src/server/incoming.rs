@@ -7,7 +7,7 @@ use futures::Stream;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tonic::transport::server::Connected as _;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use super::{Acceptor, LOG_INTERVAL};
 use crate::tls::{HandshakeError, accept};
@@ -33,7 +33,7 @@ impl Acceptor {
             acceptor,
             credentials,
             handshakes: JoinSet::new(),
-            refusal_log: FailureLog::once_per(LOG_INTERVAL),
+            refusal_log: LogLimiter::once_per(LOG_INTERVAL),
         };
         futures::stream::unfold(start, |mut this| async move {
             let connection = this.next().await;
@@ -48,7 +48,7 @@ struct IncomingConnections {
     /// Handshakes run concurrently, so that a slow client does not delay the others. They count towards the
     /// acceptor's limit.
     handshakes: JoinSet<Result<Connection<Socket>, HandshakeFailure>>,
-    refusal_log: FailureLog,
+    refusal_log: LogLimiter,
 }
 
 struct HandshakeFailure {

@@ -28,7 +28,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::socket::{Backlog, listen};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 
 use self::connection_slots::ConnectionSlots;
 use crate::{Connection, PlainText};
@@ -50,7 +50,7 @@ pub struct Acceptor {
     listener: TcpListener,
     slots: Arc<ConnectionSlots>,
     plain_text: PlainText,
-    error_log: FailureLog,
+    error_log: LogLimiter,
 }
 
 impl Acceptor {
@@ -69,7 +69,7 @@ impl Acceptor {
             listener,
             slots: ConnectionSlots::new(connections),
             plain_text: PlainText::Allowed,
-            error_log: FailureLog::once_per(LOG_INTERVAL),
+            error_log: LogLimiter::once_per(LOG_INTERVAL),
         }
     }
 

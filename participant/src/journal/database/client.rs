@@ -7,7 +7,7 @@ use unanimo_core::participant::Watermark;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, TransactionId};
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_trace::FailureLog;
+use unanimo_trace::LogLimiter;
 use unanimo_transport::Clock;
 
 use crate::lifecycle::Lifecycle;
@@ -28,7 +28,7 @@ pub(crate) struct SharedJournalClient {
     forwarding_grace: Duration,
     /// Rate-limits the logged errors, because the handler of a decision polls the journal until the promise
     /// is readable.
-    pub(super) unreadable_promises: FailureLog,
+    pub(super) unreadable_promises: LogLimiter,
     identity: IdentityHeader,
     progress: Mutex<Progress>,
 }
@@ -54,7 +54,7 @@ impl SharedJournalClient {
             address: options.address.clone(),
             clock,
             forwarding_grace: options.shutdown_patience / 2,
-            unreadable_promises: FailureLog::default(),
+            unreadable_promises: LogLimiter::default(),
             identity,
             progress: Mutex::default(),
         }

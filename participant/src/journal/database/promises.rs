@@ -177,7 +177,7 @@ impl DatabaseJournal {
             Ok(Err(elsewhere)) => elsewhere,
             Err(failure) => truncate_reason(self.supervisor.reason_if_survivable(failure)?),
         };
-        Some(Resolution::NoWithHolds { reason, redo })
+        Some(Resolution::NoWithLocks { reason, redo })
     }
 
     /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant
@@ -217,7 +217,7 @@ impl DatabaseJournal {
         if work_redo == LOCKED {
             return Some(match self.unlock(transaction).await? {
                 Ok(()) => Resolution::ReadOnly,
-                Err(reason) => Resolution::NoWithHolds {
+                Err(reason) => Resolution::NoWithLocks {
                     reason,
                     redo: work_redo,
                 },
@@ -227,7 +227,7 @@ impl DatabaseJournal {
         let (prepared, identity) = (promise_of(&self.shared, request), self.shared.identity());
         let record = encode_shared_promise(transaction, &prepared, identity);
         let call = async { self.shared.journal.promise(transaction, hash, record).await };
-        let no = |reason| Resolution::NoWithHolds {
+        let no = |reason| Resolution::NoWithLocks {
             reason: truncate_reason(reason),
             redo: work_redo,
         };

@@ -4,7 +4,7 @@ use unanimo_core::coordinator::{
     self, AbortStep, CommitRequest, CommitStep, Freshness, KeyStep, OutcomeStep, bind_key, resolve_key,
 };
 use unanimo_core::registration::RegistrationReply;
-use unanimo_core::table::{Binding, Command, CommandResult, KeySlot};
+use unanimo_core::table::{Command, CommandResult, KeyBinding, KeySlot};
 use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, RequestHash, TransactionId};
 
 use crate::counters::Sometimes;
@@ -175,7 +175,7 @@ impl World {
     fn run_bound_transaction(
         &mut self,
         node_index: usize,
-        binding: &Binding,
+        binding: &KeyBinding,
         (transaction, request): (TransactionId, &Request),
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {

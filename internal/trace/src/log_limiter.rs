@@ -1,7 +1,7 @@
 //! The rate limit for log lines that a lasting failure would repeat.
 //!
 //! While a database or a peer is down, every request fails for the same reason. A line for each would bury
-//! the first one, which usually names the cause. So the code that logs such a failure keeps a [`FailureLog`],
+//! the first one, which usually names the cause. So the code that logs such a failure keeps a [`LogLimiter`],
 //! and asks it before each line. A kind of failure that another must not hide gets a limit of its own.
 
 use std::sync::{Mutex, PoisonError};
@@ -16,16 +16,16 @@ const DEFAULT_LINES: u32 = 10;
 /// line.
 ///
 /// ```
-/// use unanimo_trace::FailureLog;
+/// use unanimo_trace::LogLimiter;
 ///
-/// static FAILURES: FailureLog = FailureLog::new();
+/// static FAILURES: LogLimiter = LogLimiter::new();
 ///
 /// if let Some(omitted) = FAILURES.admit() {
 ///     eprintln!("cannot reach the database omitted={omitted}");
 /// }
 /// ```
 #[derive(Debug)]
-pub struct FailureLog {
+pub struct LogLimiter {
     lines_per_window: u32,
     window: Duration,
     counts: Mutex<Counts>,
@@ -40,7 +40,7 @@ struct Counts {
     omitted: u64,
 }
 
-impl FailureLog {
+impl LogLimiter {
     /// Admits ten lines in ten seconds.
     #[must_use]
     pub const fn new() -> Self {
@@ -83,7 +83,7 @@ impl FailureLog {
     }
 }
 
-impl Default for FailureLog {
+impl Default for LogLimiter {
     fn default() -> Self {
         Self::new()
     }
@@ -95,7 +95,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rate_limited_failures_are_counted_in_the_next_warning() {
-        let log = FailureLog::default();
+        let log = LogLimiter::default();
         let logged = (0..100).filter(|_| log.admit().is_some()).count();
         assert_eq!(logged, 10);
         tokio::time::advance(Duration::from_secs(10)).await;
@@ -104,7 +104,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_single_line_is_admitted_in_each_interval() {
-        let log = FailureLog::once_per(Duration::from_secs(60));
+        let log = LogLimiter::once_per(Duration::from_secs(60));
         assert_eq!((log.admit(), log.admit()), (Some(0), None));
         tokio::time::advance(Duration::from_secs(59)).await;
         assert_eq!(log.admit(), None);
