@@ -85,7 +85,7 @@ tests:
           - exp_labels: {severity: warning, instance: relay}
             exp_annotations:
               summary: 'Keys that wait behind a message that the broker has permanently refused: 1.'
-              action: '`unanimo messages list` names them: see "Operating" in messages/README.md.'
+              action: '`unanimo messages list` names them: see "Commands" in docs/reference/messages.md.'
       - {alertname: UnanimoMessagesSetAside, eval_time: 25m}
       - alertname: UnanimoMessagesSetAside
         eval_time: 35m
@@ -93,7 +93,7 @@ tests:
           - exp_labels: {severity: warning, consumer: billing}
             exp_annotations:
               summary: 'Keys that wait behind a message that the consumer billing cannot handle: 2.'
-              action: '`unanimo messages list` names them: see "Operating" in messages/README.md.'
+              action: '`unanimo messages list` names them: see "Commands" in docs/reference/messages.md.'
   # Three outboxes: the first has only standby relays, the second has lost its relays, and the third has an active one.
   - interval: 15s
     input_series:

@@ -140,7 +140,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Keys that wait behind a message that the broker has permanently refused: {{ $value }}."
-          action: "`unanimo messages list` names them: see \"Operating\" in messages/README.md."
+          action: "`unanimo messages list` names them: see \"Commands\" in docs/reference/messages.md."
       - alert: UnanimoNoRelay
         # The relays of an outbox need a `job` of their own. The last clause fires if none of them reports metrics.
         expr: >-
@@ -183,7 +183,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Keys that wait behind a message that the consumer {{ $labels.consumer }} cannot handle: {{ $value }}."
-          action: "`unanimo messages list` names them: see \"Operating\" in messages/README.md."
+          action: "`unanimo messages list` names them: see \"Commands\" in docs/reference/messages.md."
       - alert: UnanimoCertificateExpires
         # A certificate valid for under 90 days is due for renewal in its last third. Earlier versions lack the renewal metric.
         expr: >-
@@ -209,7 +209,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The nodes have run {{ $value }} versions for a day.
-          action: Finish the upgrade (docs/operations/nodes.md).
+          action: Finish the upgrade (docs/operations/upgrade.md).
       - alert: UnanimoConnectionsRefused
         # Nodes refuse connections long before their file descriptors run out.
         expr: increase(unanimo_coordinator_connections_refused_total[10m]) > 0

@@ -110,7 +110,7 @@ pub enum BadContext {
     },
     /// The format is unknown.
     #[error(
-        "{key} has an unknown format ({fields} fields, version {version:?}); docs/guides/interactive.md has the formats"
+        "{key} has an unknown format ({fields} fields, version {version:?}); docs/reference/interactive.md has the formats"
     )]
     OtherForm {
         /// The key of the metadata.

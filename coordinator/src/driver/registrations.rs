@@ -141,7 +141,7 @@ impl Driver {
 fn outdated_reason(known: &Addresses, offered: &Addresses) -> String {
     let switched = |before: &str| {
         format!(
-            "it last ran {before} a data folder. Start it that way again; docs/guides/postgres.md says how to switch"
+            "it last ran {before} a data folder. Start it that way again; docs/reference/participant.md says how to switch"
         )
     };
     let old_copy = |data: &str| {

@@ -1,4 +1,4 @@
-//! Runs a rolling upgrade and downgrade, following `docs/operations/nodes.md`, "Upgrading".
+//! Runs a rolling upgrade and downgrade, following `docs/operations/upgrade.md`.
 
 use super::drill::Drill;
 use super::release::Release;

@@ -24,7 +24,7 @@ pub struct MariaDbOptions {
     /// them.
     ///
     /// The settings of other clients work, too, such as `ssl-mode`, `charset` and `connect_timeout`:
-    /// `docs/guides/mariadb.md` lists them.
+    /// `docs/reference/mariadb.md` lists them.
     pub url: String,
     /// A PEM file with the trusted CA certificates, read for each new connection. Default: `ssl_ca` in the
     /// connection string, or else the operating system's trust store, whose changes apply within seconds.

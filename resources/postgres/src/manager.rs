@@ -165,7 +165,7 @@ impl<D: Driver> PostgresManager<D> {
     /// after the commit.
     ///
     /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the
-    /// enlistment to the request. `docs/guides/postgres.md` has an example.
+    /// enlistment to the request. `docs/guides/interactive.md` has an example.
     ///
     /// # Errors
     ///

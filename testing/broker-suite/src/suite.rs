@@ -1,8 +1,8 @@
 //! The tests that every adapter passes.
 //!
-//! An adapter implements [`Broker`] for its test server, and calls [`suite!`](crate::suite!), which emits all tests, so that
-//! it cannot leave one out. The adapter's own tests cover what only its broker has: the format on the wire,
-//! unsafe settings, logins, and the texts of errors.
+//! An adapter implements [`Broker`] for its test server, and calls [`suite!`](crate::suite!), which emits all
+//! tests, so that it cannot leave one out. The adapter's own tests cover what only its broker has: the format
+//! on the wire, unsafe settings, logins, and the texts of errors.
 
 use std::collections::HashSet;
 use std::fmt::Debug;

@@ -273,8 +273,8 @@ impl Message {
     }
 
     /// Whether the message may be lost but neither duplicated nor replayed. The application sends each of its
-    /// own calls once. (`docs/guides/interactive.md`, "Calls that arrive twice", covers a proxy that retries
-    /// one.)
+    /// own calls once. (`docs/reference/interactive.md`, "Calls that arrive twice", covers a proxy that
+    /// retries one.)
     pub(crate) fn is_sent_once(&self) -> bool {
         let is_joining = |input: &BranchInput| matches!(input, BranchInput::Join(_));
         matches!(self, Self::Input { input, .. } if is_joining(input))

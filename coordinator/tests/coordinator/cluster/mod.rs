@@ -86,8 +86,8 @@ pub(crate) async fn until_known<T>(
     .await
 }
 
-/// Submits in the background until there is a decision: the leader may change at any time, and after a stall of the disk the
-/// outcome of a call is unknown.
+/// Submits in the background until there is a decision: the leader may change at any time, and after a stall
+/// of the disk the outcome of a call is unknown.
 pub(crate) fn submit_until_decided(
     client: &CoordinatorClient<Channel>,
     request: v1::SubmitRequest,
