@@ -127,7 +127,7 @@
 //! effects in order. A branch in flight is in memory and in the journal. A finished one moves to the branch
 //! table, in batches, once its record is durable; replay restores the entries that the table loses in a
 //! crash. A bookmark in the table lets a start skip the part of the journal that the table covers;
-//! `docs/internals/durability.md` shows why that loses no prepared branch.
+//! `docs/reference/participant.md` shows why that loses no prepared branch.
 //!
 //! Coordinators send the watermark below which transactions are closed (R7). In the background the
 //! participant makes it durable, drops finished branches below it from the branch table, and releases the

@@ -4,8 +4,8 @@
 //! effects, and a few operations. [`test()`] runs the real participant library around it, duplicates, delays
 //! and reorders messages, and cuts the power before and after the calls `prepare`, `vote`, `commit`, `abort`,
 //! `restore` and `prepared`, and at every write. It also commits while many operations run, which detects
-//! connection pools that deadlock. The result is a [`Matrix`] of rules and schedules. The readme lists the
-//! rules, and shows the results of a faulty implementation.
+//! connection pools that deadlock. The result is a [`Matrix`] of rules and schedules.
+//! `docs/reference/testkit.md` lists the rules, and shows the results of a faulty implementation.
 //!
 //! ```
 //! use std::collections::BTreeSet;

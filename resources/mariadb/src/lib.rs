@@ -35,7 +35,7 @@
 //! ```
 //!
 //! [`MariaDb::xa`] is for services whose SQL cannot be divided into these three methods, and for interactive
-//! transactions. `docs/guides/mariadb.md` has the settings that the server needs, and the limits.
+//! transactions. `docs/reference/mariadb.md` has the settings that the server needs, and the limits.
 //!
 //! # Guarantees
 //!

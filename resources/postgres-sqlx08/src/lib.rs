@@ -21,8 +21,8 @@
 //! The connection is within an SQL transaction. `sql.begin()` opens a savepoint there, as it does in a
 //! transaction of sqlx, and `current_setting('unanimo.transaction')` is the id of the Unanimo transaction.
 //!
-//! The documentation of [`unanimo_postgres`] has the guarantees, and `docs/guides/postgres.md` the required
-//! server settings and the limits. `unanimo-postgres-sqlx` is the same for sqlx 0.9.
+//! The documentation of [`unanimo_postgres`] has the guarantees, and `docs/reference/postgres.md` the
+//! required server settings and the limits. `unanimo-postgres-sqlx` is the same for sqlx 0.9.
 
 mod driver;
 mod version;

@@ -19,7 +19,7 @@
 //! ```
 //!
 //! The operation runs in an SQL transaction. It is prepared (`PREPARE TRANSACTION`) before the participant
-//! votes Yes, and committed or rolled back after the decision. `docs/guides/postgres.md` has the required
+//! votes Yes, and committed or rolled back after the decision. `docs/reference/postgres.md` has the required
 //! server settings and the limits.
 //!
 //! For highly contended rows, or a server that does not support prepared transactions, implement

@@ -27,8 +27,8 @@ use crate::connections::failure::{unavailable, with_timeout};
 /// }
 /// ```
 ///
-/// The transaction of the order names the hold: `Operation::of_holds([&hold])`. The readme of
-/// `unanimo-postgres` explains holds.
+/// The transaction of the order names the hold: `Operation::of_holds([&hold])`.
+/// `docs/reference/reservations.md` explains holds.
 pub struct Holds<R> {
     reservations: Reservations<R>,
 }

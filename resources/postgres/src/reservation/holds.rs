@@ -15,7 +15,7 @@ use crate::database::Database;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
 ///
-/// The readme has an example.
+/// `docs/reference/reservations.md` has an example.
 pub struct Holds<R, D: Driver = TokioPostgres> {
     reservations: Reservations<R, D>,
 }

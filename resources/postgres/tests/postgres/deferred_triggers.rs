@@ -31,7 +31,7 @@ async fn the_error_of_a_trigger_is_not_taken_for_an_earlier_promise() {
     assert!(reason.contains("booking exists"), "{reason}");
 }
 
-/// Checks a limit and its remedy in the readme.
+/// Checks a limit and its remedy in `docs/reference/postgres.md`.
 #[tokio::test]
 async fn a_trigger_has_to_defer_the_checks_of_its_own_statements() {
     let world = World::new("nested_triggers").await;
