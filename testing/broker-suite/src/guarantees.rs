@@ -62,7 +62,7 @@ pub async fn unacknowledged_messages_are_redelivered_before_later_ones<S: Subscr
     settle_in_order(3..20, &mut second).await;
 }
 
-/// Whether [`MIN_TIMEOUT`] has passed between two consecutive instants in `progress`, or since the last one.
+/// Whether `MIN_TIMEOUT` has passed between two consecutive instants in `progress`, or since the last one.
 pub fn has_stalled(progress: &[Instant]) -> bool {
     let mut times = progress.to_vec();
     times.push(Instant::now());
