@@ -13,8 +13,12 @@
 //! - `restore` takes the hold again after a restart. The library calls it for each open promise before it
 //!   lets new transactions in.
 //!
-//! For a first reading, stop at [`Bank::open`]. What follows it opens and lists accounts, and serves the
-//! [audits that run during transfers](crate::audit_locks).
+//! This bank also implements `sync`, because its `commit` returns before the change is on disk. Until then a
+//! credit is *unsettled*, and cannot be spent: [holds](crate::holds) says why.
+//!
+//! For a first reading, stop at [`Bank::open`], and skip `Check` and all that names an audit or a cut. Such
+//! an audit is an extra, a [transaction that reads all accounts](crate::audit_locks), and is distinct from
+//! the [audit after a run](crate::audit).
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

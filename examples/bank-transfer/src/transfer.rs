@@ -3,7 +3,9 @@
 //! A transfer between the banks is a debit at one and a credit at the other. Two plain calls would not do: if
 //! the application or a bank crashed between them, money would vanish. So the application submits both
 //! operations to the coordinators as one transaction, and they see to it that both banks apply theirs or
-//! neither does. The application keeps no state, and has nothing to clean up after a crash.
+//! neither does. The application has nothing to clean up after a crash. This one does not store its
+//! transaction ids, so it would pay twice if it repeated a transfer after its own restart. An application
+//! that retries after a restart uses [`Client::submit_with_key`] instead of a new id.
 
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ pub struct Transfer {
     pub to: AccountId,
     /// The transferred amount.
     pub amount: Cents,
-    /// Names the transfer in the report; unique in its file.
+    /// Names the transfer in the report; unique in its file. It is not an idempotency key.
     pub key: String,
 }
 
