@@ -147,6 +147,7 @@ mod tests {
         let count =
             |what: &dyn Fn(&Transfer) -> bool| transfers.iter().filter(|transfer| what(transfer)).count();
         let unopened = |account: AccountId| account >= AccountId::new(account.bank(), ACCOUNTS_PER_BANK);
+        assert!(!unopened(HOT_ACCOUNT));
         let cases = [
             (
                 "within a bank",
