@@ -16,7 +16,6 @@ use unanimo_harness::{eventually_blocking, wait_until_blocking};
 
 use crate::{program, run, stderr, stdout};
 
-/// Timeout of each wait. A debug build on a busy machine needs a fraction of it.
 /// Three coordinators and two banks.
 const PROCESSES: usize = 5;
 

@@ -10,8 +10,18 @@ mod repeated_kills;
 mod tls_changes;
 
 use std::process::{Command, Output, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A run keeps two processors busy. Beside several others, its nodes would miss their heartbeats.
+static SERIAL: Mutex<()> = Mutex::new(());
+
+thread_local! {
+    /// The test's turn, from its first use of the program until its thread ends.
+    static TURN: MutexGuard<'static, ()> = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+}
 
 fn program() -> Command {
+    TURN.with(|_| ());
     let mut command = Command::new(env!("CARGO_BIN_EXE_bank-transfer"));
     command.stdin(Stdio::null());
     command
