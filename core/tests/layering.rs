@@ -35,7 +35,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
     ("messages-rabbitmq", "messages"),
     ("messages-redis", "messages"),
     ("messages-sqs", "messages"),
-    ("messages-webhooks", "messages"),
+    ("messages-webhooks", "core messages"),
     // A program, which reuses the log, the signal handling and the metrics port of the coordinator.
     (
         "messages-command",
@@ -444,7 +444,7 @@ fn every_violation_is_found() {
             Crate {
                 untested: vec!["bench/src/main.rs".to_owned()],
                 ..fake_crate(
-                    "bench",
+                    "testing/bench",
                     "bench",
                     &[],
                     ("bench/src/main.rs", "#[test]\nfn it_starts() {}"),
@@ -465,7 +465,7 @@ fn every_violation_is_found() {
                         "#[path = \"../src/a.rs\"]\nmod a;".to_owned(),
                     ),
                 ],
-                ..fake_crate("bench", "bench", &[], ("x.rs", ""))
+                ..fake_crate("testing/bench", "bench", &[], ("x.rs", ""))
             },
             None,
         ),
