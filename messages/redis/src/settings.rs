@@ -45,12 +45,16 @@ const RULES: [Rule; 3] = [
 
 /// Names all unsafe settings at once, so that the operator corrects them in one step.
 pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
+    let mut values = Vec::new();
+    for rule in &RULES {
+        values.push(setting(connection, rule.name).await?);
+    }
+    // Read last, so that it shows the rewrite that a corrected `appendonly` has begun.
     let info = info(connection).await?;
     let mut problems = Vec::new();
-    for rule in &RULES {
+    for (rule, value) in RULES.iter().zip(values) {
         let Rule { name, safe, loss, .. } = rule;
         let server = &connection.server;
-        let value = setting(connection, name).await?;
         let value = value.or_else(|| field(&info, rule.field?).map(str::to_owned));
         let problem = match value {
             Some(value) if (rule.is_safe)(&value) => continue,
@@ -66,17 +70,16 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
         problems.push((*name, problem));
     }
     refuse_settings(problems)?;
-    check_first_rewrite(connection).await
+    check_first_rewrite(connection, &info)
 }
 
 /// After `CONFIG SET appendonly yes` the setting shows at once, but a restart finds the log only once its
 /// first rewrite has ended.
-async fn check_first_rewrite(connection: &Connection) -> Result<(), Failure> {
-    let info = info(connection).await?;
+fn check_first_rewrite(connection: &Connection, info: &str) -> Result<(), Failure> {
     let is_rewriting = ["aof_rewrite_in_progress", "aof_rewrite_scheduled"]
-        .map(|name| field(&info, name))
+        .map(|name| field(info, name))
         .contains(&Some("1"));
-    match is_rewriting && field(&info, "aof_base_size") == Some("0") {
+    match is_rewriting && field(info, "aof_base_size") == Some("0") {
         true => Err(Failure::Unavailable(format!(
             "Redis at {} is still writing its first append-only file; messages wait until it has finished",
             connection.server
