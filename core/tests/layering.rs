@@ -22,11 +22,11 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
     ("testkit", "core journal participant proto table transport"),
     // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a
     // journal.
-    ("sql", "core dial trace"),
-    ("postgres", "core participant sql trace"),
-    ("postgres-sqlx", "participant postgres sql"),
-    ("postgres-sqlx08", "participant postgres sql"),
-    ("mariadb", "core participant sql trace"),
+    ("sql", "core dial"),
+    ("postgres", "core participant sql"),
+    ("postgres-sqlx", "postgres sql"),
+    ("postgres-sqlx08", "postgres sql"),
+    ("mariadb", "core participant sql"),
     // The client is behind a feature.
     ("messages", "client core sql trace"),
     ("messages-kafka", "messages"),
@@ -39,7 +39,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
     // A program, which reuses the log, the signal handling and the metrics port of the coordinator.
     (
         "messages-command",
-        "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs sql",
+        "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs",
     ),
     ("http", "core messages sql trace"),
 ];
