@@ -15,7 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
-use unanimo_core::{Decision, TransactionId};
+use unanimo_client::{Decision, TransactionId};
 
 use crate::transfer::{SubmitOutcome, SubmittedTransfer, operations};
 use crate::{AccountId, BankName, Cents, Operation};

@@ -5,6 +5,7 @@
 //! An audit's branch waits until no transfer is prepared at the bank, takes the lock, reads the sum, and
 //! votes Yes with the sum as its redo. New transfers wait until the audit is decided. A `ReadOnly` vote would
 //! not do: it releases the lock after the vote, when the other bank may not have read yet.
+//! [`bank_with_audits`](crate::bank_with_audits) puts this lock around the plain bank.
 //!
 //! ```text
 //! leader                        bank-north                     bank-south
@@ -46,8 +47,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use unanimo_client::Client;
-use unanimo_core::{BUSY, Operation as BranchOperation, Timestamp, TransactionId};
+use unanimo_client::{Client, Operation as BranchOperation, TransactionId};
+use unanimo_core::{BUSY, Timestamp};
+use unanimo_participant::Preparation;
 use unanimo_transport::{Clock as _, SystemClock};
 
 use crate::transfer::SubmitOutcome;
@@ -147,6 +149,13 @@ impl AuditLocks {
     /// Whether an audit waits for its lock.
     pub(crate) fn is_waiting(&self, audit: TransactionId) -> bool {
         matches!(self.audits.get(&audit), Some(AuditLock::Announced { .. }))
+    }
+}
+
+/// A transient No: a retry as a new transaction may succeed.
+pub fn busy(why: &str) -> Preparation {
+    Preparation::No {
+        reason: format!("{BUSY} {why}"),
     }
 }
 

@@ -7,8 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use thiserror::Error;
-use unanimo_core::TransactionId;
-use unanimo_participant::ResourceError;
+use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_table::{Batch, Table, TableError};
 
 use crate::{AccountId, BankName, Cents, Operation};
@@ -51,6 +50,15 @@ pub enum BankError {
         /// Describes the mismatch.
         what: String,
     },
+    /// A transaction that is in the books is prepared again, which violates the protocol.
+    #[error(
+        "the accounts and the participant's journal do not match: transaction {transaction} receives a Prepare \
+         after its commit; restore both from the same copy"
+    )]
+    PrepareAfterCommit {
+        /// The transaction that has committed.
+        transaction: TransactionId,
+    },
     /// The call is invalid; nothing was changed.
     #[error("{what}")]
     Refused {
@@ -77,11 +85,10 @@ pub struct Totals {
     pub ledger_entries: u64,
 }
 
-/// A bank's persistent state. Clones share their state.
+/// A bank's persistent state.
 ///
 /// The table holds `a/<account>` with its balance, `t/<transaction>` with the applied operation (the ledger),
 /// and `u/<transaction>` with the sum that an audit has read.
-#[derive(Clone)]
 pub(crate) struct Books {
     table: Arc<dyn Table>,
 }
@@ -91,7 +98,7 @@ impl Books {
         Self { table }
     }
 
-    /// Opens accounts of this bank, all or none. The caller must prevent concurrent writes.
+    /// Opens accounts of this bank, all or none.
     pub(crate) fn open_accounts(
         &self,
         bank: BankName,
@@ -162,7 +169,17 @@ impl Books {
         Ok(self.table.apply(batch)?)
     }
 
-    /// The number of accounts and the sum of their balances. The caller must prevent concurrent writes.
+    /// Sums over all accounts.
+    pub(crate) fn totals(&self) -> Result<Totals, BankError> {
+        let (accounts, balance) = self.balances()?;
+        Ok(Totals {
+            accounts,
+            balance,
+            ledger_entries: self.ledger_entries()?,
+        })
+    }
+
+    /// The number of accounts and the sum of their balances.
     pub(crate) fn balances(&self) -> Result<(u64, u128), BankError> {
         let (mut accounts, mut sum) = (0, 0);
         let mut after = None;
@@ -181,7 +198,7 @@ impl Books {
     }
 
     /// The number of transactions in the ledger.
-    pub(crate) fn ledger_entries(&self) -> Result<u64, BankError> {
+    fn ledger_entries(&self) -> Result<u64, BankError> {
         let mut entries = 0;
         let mut after = None;
         loop {

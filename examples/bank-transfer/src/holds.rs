@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use thiserror::Error;
-use unanimo_core::TransactionId;
+use unanimo_participant::TransactionId;
 
 use crate::{AccountId, Cents, Operation};
 
@@ -133,16 +133,6 @@ impl Holds {
             held.is_none_or(|held| held.applied == Flow::default())
         };
         operation.accounts().all(is_settled)
-    }
-
-    /// The prepared transactions.
-    pub fn transactions(&self) -> impl Iterator<Item = TransactionId> {
-        self.promises.keys().copied()
-    }
-
-    /// Whether no transaction is prepared.
-    pub fn is_empty(&self) -> bool {
-        self.promises.is_empty()
     }
 
     /// Takes the holds of an operation without checking balances. Recovery calls this directly, because the

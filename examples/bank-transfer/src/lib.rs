@@ -9,6 +9,7 @@
 //! 3. [`holds`] is how a bank keeps its promise between its vote and the decision.
 //! 4. [`audit`] checks afterwards that each transfer happened exactly once or not at all.
 //! 5. [`audit_locks`] is an extra: a transaction that reads both banks while transfers run.
+//!    [`bank_with_audits`] adds it to a bank, as a resource manager that wraps another one.
 //!
 //! The crate starts no process and injects no fault. `cargo run -p bank-transfer` does both with this code;
 //! that program is in `testing/bank-rig`.
@@ -39,6 +40,7 @@
 pub mod audit;
 pub mod audit_locks;
 pub mod bank;
+pub mod bank_with_audits;
 pub mod holds;
 pub mod transfer;
 

@@ -9,8 +9,9 @@
 
 use std::time::Duration;
 
-use unanimo_client::{Client, Decision, SubmitError, TransactionId};
-use unanimo_core::{Operation as BranchOperation, ParticipantId};
+use unanimo_client::{
+    Client, Decision, Operation as BranchOperation, ParticipantId, SubmitError, TransactionId,
+};
 
 use crate::{AccountId, BankName, Cents, Operation};
 

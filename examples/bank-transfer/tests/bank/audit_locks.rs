@@ -4,18 +4,19 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use reference_bank::bank::Bank;
+use reference_bank::bank_with_audits::BankWithAudits;
 use reference_bank::{BankRequest, Cents, Redo};
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
 use unanimo_participant::{LockHolder, Preparation, ResourceError, ResourceManager};
 
-use crate::world::{World, cents, commit_and_sync, credit, debit, id, tx};
+use crate::world::{WorldOf, cents, commit_and_sync, credit, debit, id, tx};
 
+type World = WorldOf<BankWithAudits>;
 type PrepareFuture = Pin<Box<dyn Future<Output = Result<Preparation, ResourceError>>>>;
 
 /// Prepares an audit whose cut is far in the past, so that all new transfers wait for it.
-fn start_audit(bank: &Bank, number: usize) -> PrepareFuture {
+fn start_audit(bank: &BankWithAudits, number: usize) -> PrepareFuture {
     start(
         bank,
         number,
@@ -25,7 +26,7 @@ fn start_audit(bank: &Bank, number: usize) -> PrepareFuture {
     )
 }
 
-fn start(bank: &Bank, number: usize, asked: BankRequest) -> PrepareFuture {
+fn start(bank: &BankWithAudits, number: usize, asked: BankRequest) -> PrepareFuture {
     let bank = bank.clone();
     Box::pin(async move { bank.prepare(tx(number), asked.encode()).await })
 }
@@ -289,7 +290,7 @@ async fn a_commit_lost_in_a_crash_is_redone_under_the_lock() {
     assert_eq!(world.balances()[0], 70, "the balance must match the audit's sum");
 }
 
-/// Tests the consistency argument in `src/banks/audit_locks.rs`: the audit reads at one bank after half of a
+/// Tests the consistency argument in `src/audit_locks.rs`: the audit reads at one bank after half of a
 /// transfer is applied, and waits at the other bank for the second half.
 #[tokio::test(start_paused = true)]
 async fn an_audit_of_two_banks_never_sees_half_a_transfer() {
@@ -354,4 +355,29 @@ fn a_check_waits_for_a_committed_credit_to_become_durable() {
     assert_eq!(poll_once(&mut checking), None);
     world.checkpoint();
     assert_eq!(poll_once(&mut checking), Some(Preparation::ReadOnly));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_audit_does_not_wait_for_a_refused_transfer() {
+    let mut world = World::new([100, 0, 0]);
+    assert!(world.prepare(1, debit(0, 101)).is_some());
+    assert_eq!(
+        poll_once(&mut start_audit(&world.bank, 2)),
+        Some(yes_with_sum(100))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_audit_waits_for_a_restored_transfer_unless_it_is_applied() {
+    let mut world = World::new([100, 0, 0]);
+    assert_eq!(world.prepare(1, debit(0, 30)), None);
+    assert_eq!(world.prepare(2, debit(0, 20)), None);
+    world.commit(1, debit(0, 30));
+    let mut world = world.crash(0);
+    world.restore(1, debit(0, 30));
+    world.restore(2, debit(0, 20));
+    let mut audit = start_audit(&world.bank, 3);
+    assert_eq!(poll_once(&mut audit), None);
+    world.commit(2, debit(0, 20));
+    assert_eq!(poll_once(&mut audit), Some(yes_with_sum(50)));
 }

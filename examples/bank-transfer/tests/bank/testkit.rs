@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use reference_bank::bank::Bank;
+use reference_bank::bank_with_audits::BankWithAudits;
 use reference_bank::{AccountId, BankName, BankRequest, Cents, Operation};
 use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
@@ -18,17 +19,18 @@ fn debit(amount: u64) -> Bytes {
 }
 
 impl Service for NorthBank {
-    type Manager = Bank;
+    type Manager = BankWithAudits;
 
-    async fn open(&self, storage: &Storage) -> Result<Bank, OpenError> {
+    async fn open(&self, storage: &Storage) -> Result<BankWithAudits, OpenError> {
         let bank = Bank::new(BankName::North, storage.table(), storage.checkpointer());
         if bank.accounts(None, 1)?.is_empty() {
             bank.load(&[(account(), Cents::new(100).unwrap())]).await?;
         }
-        Ok(bank)
+        Ok(bank.into())
     }
 
-    async fn effects(&self, bank: &Bank) -> String {
+    async fn effects(&self, manager: &BankWithAudits) -> String {
+        let bank = manager.bank();
         let totals = bank.totals().unwrap();
         let balances = bank.accounts(None, 10).unwrap();
         format!("{balances:?}, {} transfers", totals.ledger_entries)

@@ -49,19 +49,24 @@ pub(crate) fn transfer(from: usize, to: usize, amount: u64) -> Operation {
 
 pub(crate) type CommitFuture = Pin<Box<dyn Future<Output = Result<(), ResourceError>>>>;
 
+/// The world of a plain bank.
+pub(crate) type World = WorldOf<Bank>;
+
 /// A bank on a crashable table, with explicit checkpoints.
-pub(crate) struct World {
+pub(crate) struct WorldOf<Manager> {
     pub(crate) table: MemoryTable,
-    pub(crate) bank: Bank,
+    /// The resource manager under test: the plain bank, or one that wraps it.
+    pub(crate) bank: Manager,
+    plain: Bank,
     pub(crate) writer: CheckpointWriter,
 }
 
-impl World {
+impl<Manager: ResourceManager + Clone + From<Bank>> WorldOf<Manager> {
     /// The north bank with these balances.
     pub(crate) fn new(balances: [u64; 3]) -> Self {
         let mut world = Self::over(MemoryTable::new());
         let accounts: Vec<_> = ACCOUNTS.into_iter().map(id).zip(balances.map(cents)).collect();
-        let bank = world.bank.clone();
+        let bank = world.plain.clone();
         let mut loading = Box::pin(bank.load(&accounts));
         assert!(
             loading.as_mut().now_or_never().is_none(),
@@ -74,8 +79,14 @@ impl World {
 
     pub(crate) fn over(table: MemoryTable) -> Self {
         let (checkpointer, writer) = Checkpointer::new(Arc::new(table.clone()));
-        let bank = Bank::new(BankName::North, Arc::new(table.clone()), checkpointer);
-        Self { table, bank, writer }
+        let plain = Bank::new(BankName::North, Arc::new(table.clone()), checkpointer);
+        let bank = plain.clone().into();
+        Self {
+            table,
+            bank,
+            plain,
+            writer,
+        }
     }
 
     pub(crate) fn checkpoint(&mut self) {
@@ -148,7 +159,7 @@ impl World {
     }
 
     pub(crate) fn balances(&self) -> Vec<u64> {
-        self.bank
+        self.plain
             .accounts(None, 10)
             .unwrap()
             .into_iter()
@@ -157,7 +168,7 @@ impl World {
     }
 
     pub(crate) fn ledger(&self) -> Vec<TransactionId> {
-        self.bank
+        self.plain
             .ledger(None, 100)
             .unwrap()
             .into_iter()
@@ -168,7 +179,7 @@ impl World {
 
 /// Commits and syncs, as the participant does before it acknowledges.
 pub(crate) async fn commit_and_sync(
-    bank: &Bank,
+    bank: &impl ResourceManager,
     transaction: TransactionId,
     redo: Bytes,
 ) -> Result<(), ResourceError> {

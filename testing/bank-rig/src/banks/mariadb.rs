@@ -1,5 +1,6 @@
-//! The bank on MariaDB or MySQL: the operations of [`Bank`](reference_bank::bank::Bank) as reservations.
-//! `mariadb.sql` has its tables.
+//! The bank on MariaDB or MySQL: the operations of
+//! [`BankWithAudits`](reference_bank::bank_with_audits::BankWithAudits) as reservations. `mariadb.sql` has
+//! its tables.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,12 +1,12 @@
-//! The bank on PostgreSQL: the operations of [`Bank`](reference_bank::bank::Bank) as SQL. `postgres.sql` has
-//! its tables.
+//! The bank on PostgreSQL: the operations of
+//! [`BankWithAudits`](reference_bank::bank_with_audits::BankWithAudits) as SQL. `postgres.sql` has its
+//! tables.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use reference_bank::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, wait_for_cut};
-use reference_bank::bank::busy;
+use reference_bank::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, busy, wait_for_cut};
 use reference_bank::holds::Refusal;
 use reference_bank::{AccountId, BankRequest, Cents, Operation};
 use tokio::sync::Notify;

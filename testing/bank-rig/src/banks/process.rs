@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use reference_bank::bank::Bank;
+use reference_bank::bank_with_audits::BankWithAudits;
 use reference_bank::wire::bank_server::BankServer;
 use reference_bank::{BankError, BankName};
 use thiserror::Error;
@@ -129,7 +130,7 @@ pub async fn run_on(
     }
     match &config.postgres {
         None => {
-            let bank = Bank::open(config.name, &config.data.join("accounts"))?;
+            let bank = BankWithAudits::from(Bank::open(config.name, &config.data.join("accounts"))?);
             run_with(listener, &config, options, (bank.clone(), Some(bank)), shutdown).await
         }
         Some(url) => {
@@ -146,7 +147,7 @@ async fn run_with(
     listener: TcpListener,
     config: &BankConfig,
     options: ParticipantOptions,
-    (resource_manager, bank): (impl ResourceManager, Option<Bank>),
+    (resource_manager, bank): (impl ResourceManager, Option<BankWithAudits>),
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), BankProcessError> {
     let decisions = DecisionLog::new(resource_manager, &config.data.join(DECISIONS));
@@ -187,7 +188,7 @@ impl BankConfig {
 }
 
 async fn serve(
-    bank: Option<Bank>,
+    bank: Option<BankWithAudits>,
     participant: Participant,
     listener: TcpListener,
     shutdown: impl Future<Output = ()> + Send,

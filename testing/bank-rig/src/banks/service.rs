@@ -1,6 +1,7 @@
 //! The bank's own gRPC service: converts messages, and calls the bank.
 
 use reference_bank::bank::Bank;
+use reference_bank::bank_with_audits::BankWithAudits;
 use reference_bank::wire::bank_server;
 use reference_bank::{AccountId, BankError, Cents, MAX_PAGE, Operation, wire};
 use tonic::{Request, Response, Status};
@@ -9,13 +10,17 @@ use unanimo_participant::Participant;
 /// Serves `bank.v1.Bank`.
 pub(super) struct BankService {
     /// The bank. None if its accounts are in a database, whose tables the audit reads directly.
-    pub(super) bank: Option<Bank>,
+    pub(super) bank: Option<BankWithAudits>,
     /// The bank's side of the commit protocol.
     pub(super) participant: Participant,
 }
 
 impl BankService {
     fn accounts(&self) -> Result<&Bank, Status> {
+        Ok(self.with_audits()?.bank())
+    }
+
+    fn with_audits(&self) -> Result<&BankWithAudits, Status> {
         let elsewhere = || Status::failed_precondition("the accounts are in a database; read its tables");
         self.bank.as_ref().ok_or_else(elsewhere)
     }
@@ -102,7 +107,7 @@ impl bank_server::Bank for BankService {
         let request = request.into_inner();
         let after = page_after(&request.after)?;
         let audits = self
-            .accounts()?
+            .with_audits()?
             .audits(after, page_limit(request.limit))
             .map_err(status)?;
         let entry = |(transaction, total_cents): (unanimo_core::TransactionId, u64)| wire::AuditEntry {
