@@ -78,11 +78,28 @@ impl AccountId {
     pub fn bank(self) -> BankName {
         self.bank
     }
+
+    /// The account's number at its bank.
+    pub fn number(self) -> u32 {
+        self.number
+    }
+
+    /// The name, such as `north-000123`. Each branch needs it several times, and `format!` is several times
+    /// slower.
+    pub(crate) fn name(self) -> String {
+        let mut name = String::with_capacity("north-000123".len());
+        name.push_str(self.bank.as_str());
+        name.push('-');
+        for unit in [100_000, 10_000, 1_000, 100, 10, 1] {
+            name.push(char::from(b'0' + (self.number / unit % 10) as u8));
+        }
+        name
+    }
 }
 
 impl fmt::Display for AccountId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:06}", self.bank.as_str(), self.number)
+        f.write_str(&self.name())
     }
 }
 

@@ -16,31 +16,35 @@
 //! This bank also implements `sync`, because its `commit` returns before the change is on disk. Until then a
 //! credit is *unsettled*, and cannot be spent: [holds](crate::holds) says why.
 
-use std::path::Path;
+mod administration;
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager, TransactionId};
-use unanimo_table::{Checkpointer, SledOptions, SledTable, Table};
+use unanimo_table::{Checkpointer, Table};
 
-use crate::books::Books;
+use crate::durability::Durability;
 use crate::holds::{Holds, Refusal};
-use crate::{AccountId, BankError, BankName, Cents, Operation, Totals};
+use crate::{BankError, BankName, Books, Operation};
 
 /// One bank. Clones share their state.
 #[derive(Clone)]
 pub struct Bank {
-    name: BankName,
     state: Arc<Mutex<State>>,
     checkpointer: Checkpointer,
+    durability: Arc<dyn Durability>,
 }
 
 /// One lock covers all of this, so that a vote sees balances and holds that belong together.
 pub(crate) struct State {
-    /// The balances and the ledger. A change is visible at once, and on disk after the next checkpoint.
+    /// The balances and the ledger. A change is visible at once, and on disk after the next `sync`.
     pub(crate) books: Books,
     /// What the bank has promised. It is in memory only; `restore` rebuilds it.
     pub(crate) holds: Holds,
+    /// The ledger entries since the last `sync`.
+    unsynced: Vec<(TransactionId, Operation)>,
 }
 
 impl ResourceManager for Bank {
@@ -55,7 +59,7 @@ impl ResourceManager for Bank {
         };
         if self.promise(transaction, operation)?.is_err() {
             // The missing money may be a recent credit, so the bank tries again once that is on disk.
-            self.settle(operation).await?;
+            self.wait_until_settled(operation).await?;
             if let Err(refusal) = self.promise(transaction, operation)? {
                 return Ok(refused(refusal));
             }
@@ -72,7 +76,7 @@ impl ResourceManager for Bank {
     }
 
     async fn sync(&self) -> Result<(), ResourceError> {
-        Ok(self.checkpointer.wait_durable().await.map_err(BankError::from)?)
+        Ok(self.sync_books().await?)
     }
 
     async fn abort(&self, transaction: TransactionId, _redo: Option<Bytes>) -> Result<(), ResourceError> {
@@ -92,8 +96,32 @@ impl ResourceManager for Bank {
 }
 
 impl Bank {
+    /// Opens the bank over this table, with the table's checkpointer.
+    pub fn new(name: BankName, table: Arc<dyn Table>, checkpointer: Checkpointer) -> Self {
+        let durability = Arc::new(checkpointer.clone());
+        Self::with_durability(Books::new(name, table), checkpointer, durability)
+    }
+
+    /// Opens a bank whose commits reach the disk in another way than through the table's checkpointer.
+    pub fn with_durability(
+        books: Books,
+        checkpointer: Checkpointer,
+        durability: Arc<dyn Durability>,
+    ) -> Self {
+        let state = State {
+            books,
+            holds: Holds::default(),
+            unsynced: Vec::new(),
+        };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            checkpointer,
+            durability,
+        }
+    }
+
     /// Checks an operation, and takes its holds if it can be applied.
-    fn promise(
+    pub fn promise(
         &self,
         transaction: TransactionId,
         operation: Operation,
@@ -105,36 +133,57 @@ impl Bank {
         holds.promise(transaction, operation, |account| books.balance(account))
     }
 
-    /// Writes the balances and the ledger entry, unless an earlier commit of this transaction has done so.
-    fn apply(&self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
+    /// Changes the balances and adds the ledger entry, unless an earlier commit of this transaction has done
+    /// so.
+    pub fn apply(&self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
         let mut state = self.state();
-        if state.books.has_applied(transaction)? {
-            return Ok(());
+        // A transaction that has holds is not in the ledger, which saves the lookup.
+        if state.holds.is_prepared(transaction) || !state.books.has_applied(transaction)? {
+            state.books.apply(transaction, operation)?;
+            state.holds.apply(transaction, operation);
+            state.unsynced.push((transaction, operation));
         }
-        state.books.apply(transaction, operation)?;
-        state.holds.apply(transaction, operation);
-        drop(state);
-        let bank = self.clone();
-        self.checkpointer.durable_soon(move |result| {
-            // `sync` reports a failure.
-            if result.is_ok() {
-                bank.state().holds.settle(operation);
-            }
-        });
         Ok(())
     }
 
+    /// Returns when all applied operations are on disk, and settled.
+    pub async fn sync_books(&self) -> Result<(), BankError> {
+        let (sender, synced) = oneshot::channel();
+        {
+            let mut state = self.state();
+            state.books.write_batch()?;
+            let entries = std::mem::take(&mut state.unsynced);
+            let (shared, unsettled) = (Arc::clone(&self.state), entries.clone());
+            // A callback settles the operations, because the caller may stop waiting.
+            let done = move |result: Result<(), BankError>| {
+                if result.is_ok() {
+                    let holds = &mut lock(&shared).holds;
+                    for (_, operation) in unsettled {
+                        holds.settle(operation);
+                    }
+                }
+                let _ = sender.send(result);
+            };
+            self.durability.start_sync(&entries, Box::new(done))?;
+        }
+        synced.await.map_err(|_| BankError::WriterLost)?
+    }
+
     /// Returns when the changes that were applied to the operation's accounts are on disk.
-    pub(crate) async fn settle(&self, operation: Operation) -> Result<(), BankError> {
+    pub(crate) async fn wait_until_settled(&self, operation: Operation) -> Result<(), BankError> {
         if !self.state().holds.are_settled(operation) {
-            self.checkpointer.wait_durable().await?;
+            self.sync_books().await?;
         }
         Ok(())
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn read_redo(transaction: TransactionId, redo: &[u8]) -> Result<Operation, BankError> {
@@ -146,65 +195,4 @@ fn read_redo(transaction: TransactionId, redo: &[u8]) -> Result<Operation, BankE
 pub(crate) fn refused(reason: impl ToString) -> Preparation {
     let reason = reason.to_string();
     Preparation::No { reason }
-}
-
-/// Opening and listing the accounts.
-impl Bank {
-    /// Opens the bank whose accounts are in this folder. A new folder has no accounts.
-    pub fn open(name: BankName, folder: &Path) -> Result<Self, BankError> {
-        let opened = SledTable::open(folder, SledOptions::new("bank accounts"))?;
-        if let Some(set_aside) = opened.set_aside {
-            return Err(BankError::SetAside { folder: set_aside });
-        }
-        let table: Arc<dyn Table> = Arc::new(opened.table);
-        let (checkpointer, writer) = Checkpointer::new(Arc::clone(&table));
-        // The thread exits when the last handle to the checkpointer is dropped.
-        drop(writer.spawn().map_err(BankError::Thread)?);
-        Ok(Self::new(name, table, checkpointer))
-    }
-
-    /// Opens the bank over this table, with the table's checkpointer.
-    pub fn new(name: BankName, table: Arc<dyn Table>, checkpointer: Checkpointer) -> Self {
-        let (books, holds) = (Books::new(table), Holds::default());
-        Self {
-            name,
-            state: Arc::new(Mutex::new(State { books, holds })),
-            checkpointer,
-        }
-    }
-
-    /// The bank's name.
-    pub fn name(&self) -> BankName {
-        self.name
-    }
-
-    /// Opens accounts, all or none, and returns when they are on disk. Reopening an account with its current
-    /// balance has no effect.
-    pub async fn load(&self, accounts: &[(AccountId, Cents)]) -> Result<(), BankError> {
-        self.state().books.open_accounts(self.name, accounts)?;
-        Ok(self.checkpointer.wait_durable().await?)
-    }
-
-    /// Consistent sums over all accounts.
-    pub fn totals(&self) -> Result<Totals, BankError> {
-        self.state().books.totals()
-    }
-
-    /// A page of the accounts that follow `after`, sorted by name.
-    pub fn accounts(
-        &self,
-        after: Option<AccountId>,
-        limit: usize,
-    ) -> Result<Vec<(AccountId, Cents)>, BankError> {
-        self.state().books.accounts(after, limit)
-    }
-
-    /// A page of the ledger after this transaction, sorted by id.
-    pub fn ledger(
-        &self,
-        after: Option<TransactionId>,
-        limit: usize,
-    ) -> Result<Vec<(TransactionId, Operation)>, BankError> {
-        self.state().books.ledger(after, limit)
-    }
 }

@@ -225,7 +225,9 @@ impl BankWithAudits {
         if check()?.is_ok() {
             return Ok(Preparation::ReadOnly);
         }
-        self.bank.settle(Operation::Debit { account, amount }).await?;
+        self.bank
+            .wait_until_settled(Operation::Debit { account, amount })
+            .await?;
         Ok(check()?.map_or_else(refused, |()| Preparation::ReadOnly))
     }
 

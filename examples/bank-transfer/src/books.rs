@@ -1,20 +1,27 @@
 //! A bank's books: its accounts, its ledger, and the sums of audits, in a key-value table.
 //!
 //! Nothing here is particular to Unanimo. Any store will do that writes a batch atomically.
+//!
+//! Balances are read from the table once, and then kept in memory. Changes collect in one batch, which goes
+//! to the table before a sync or a listing, because one large batch costs much less than many small ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use thiserror::Error;
 use unanimo_participant::{ResourceError, TransactionId};
-use unanimo_table::{Batch, Table, TableError};
+use unanimo_table::{Batch, Entry, Table, TableError};
 
 use crate::{AccountId, BankName, Cents, Operation};
 
 /// The maximum number of entries in a page, and of accounts that one call may open. It keeps a message below
 /// a megabyte.
 pub const MAX_PAGE: usize = 10_000;
+
+/// The number of keys at which a batch is written without waiting for a sync. It is far below the table's
+/// limit.
+const MAX_BATCH_KEYS: usize = 10_000;
 
 /// A fatal error, or an invalid call.
 #[derive(Debug, Error)]
@@ -35,6 +42,13 @@ pub enum BankError {
     /// The thread that writes checkpoints cannot be started.
     #[error("cannot start the thread that writes checkpoints: {0}")]
     Thread(#[source] std::io::Error),
+    /// The write-ahead log of a [`Durability`](crate::durability::Durability) failed. The last change may or
+    /// may not be on disk.
+    #[error(transparent)]
+    Log(Box<dyn std::error::Error + Send + Sync>),
+    /// A sync ended without a result, because the thread that writes to the disk has panicked.
+    #[error("the thread that writes the accounts has stopped")]
+    WriterLost,
     /// The table contains a malformed key or value.
     #[error("the accounts are damaged: {what}")]
     Damaged {
@@ -89,21 +103,32 @@ pub struct Totals {
 ///
 /// The table holds `a/<account>` with its balance, `t/<transaction>` with the applied operation (the ledger),
 /// and `u/<transaction>` with the sum that an audit has read.
-pub(crate) struct Books {
+pub struct Books {
+    bank: BankName,
     table: Arc<dyn Table>,
+    /// The current balances of the accounts that have been used.
+    balances: HashMap<AccountId, Cents>,
+    /// The changes that are not in the table yet.
+    batch: Batch,
 }
 
 impl Books {
-    pub(crate) fn new(table: Arc<dyn Table>) -> Self {
-        Self { table }
+    /// The books of this bank. From here on nothing else may change the table.
+    pub fn new(bank: BankName, table: Arc<dyn Table>) -> Self {
+        Self {
+            bank,
+            table,
+            balances: HashMap::new(),
+            batch: Batch::new(),
+        }
+    }
+
+    pub(crate) fn bank(&self) -> BankName {
+        self.bank
     }
 
     /// Opens accounts of this bank, all or none.
-    pub(crate) fn open_accounts(
-        &self,
-        bank: BankName,
-        accounts: &[(AccountId, Cents)],
-    ) -> Result<(), BankError> {
+    pub(crate) fn open_accounts(&mut self, accounts: &[(AccountId, Cents)]) -> Result<(), BankError> {
         let refused = |what: String| Err(BankError::Refused { what });
         if accounts.len() > MAX_PAGE {
             return refused(format!(
@@ -113,11 +138,11 @@ impl Books {
         }
         let mut new = BTreeMap::new();
         for &(account, balance) in accounts {
-            if account.bank() != bank {
+            if account.bank() != self.bank {
                 return refused(format!(
                     "account {account} belongs to {}, not {}",
                     account.bank(),
-                    bank
+                    self.bank
                 ));
             }
             match self.balance(account)? {
@@ -132,45 +157,67 @@ impl Books {
                 }
             }
         }
-        let mut batch = Batch::new();
         for (account, balance) in new {
-            batch.put(account_key(account), balance_value(balance));
+            self.set_balance(account, balance);
         }
-        Ok(self.table.apply(batch)?)
+        self.write_batch()
     }
 
-    /// Writes the new balances and the ledger entry in one batch. The operation must be prepared and not yet
+    /// Adds the new balances and the ledger entry to the batch. The operation must be prepared and not yet
     /// applied.
-    pub(crate) fn apply(&self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
-        let mut batch = Batch::new();
-        let mut change = |account, change: &dyn Fn(Cents) -> Option<Cents>| {
-            let changed = self.balance(account)?.and_then(change);
-            let changed = changed.ok_or_else(|| BankError::Mismatch {
-                what: format!("transaction {transaction} prepared {operation:?}, which cannot be applied"),
-            })?;
-            batch.put(account_key(account), balance_value(changed));
-            Ok::<(), BankError>(())
+    pub fn apply(&mut self, transaction: TransactionId, operation: Operation) -> Result<(), BankError> {
+        let mut new_balance = |account, change: fn(Cents, Cents) -> Option<Cents>| {
+            let balance = self.balance(account)?;
+            match balance.and_then(|balance| change(balance, operation.amount())) {
+                Some(balance) => Ok((account, balance)),
+                None => Err(BankError::Mismatch {
+                    what: format!(
+                        "transaction {transaction} prepared {operation:?}, which cannot be applied"
+                    ),
+                }),
+            }
         };
-        let amount = operation.amount();
-        if let Some(account) = operation.debited() {
-            change(account, &|balance| balance.checked_sub(amount))?;
+        let debited = operation
+            .debited()
+            .map(|account| new_balance(account, Cents::checked_sub));
+        let credited = operation
+            .credited()
+            .map(|account| new_balance(account, Cents::checked_add));
+        // Both balances are computed before either changes, so an error changes nothing.
+        for (account, balance) in [debited.transpose()?, credited.transpose()?]
+            .into_iter()
+            .flatten()
+        {
+            self.set_balance(account, balance);
         }
-        if let Some(account) = operation.credited() {
-            change(account, &|balance| balance.checked_add(amount))?;
+        self.batch.put(ledger_key(transaction), operation.encode());
+        if self.batch.len() >= MAX_BATCH_KEYS {
+            self.write_batch()?;
         }
-        batch.put(ledger_key(transaction), operation.encode());
-        Ok(self.table.apply(batch)?)
+        Ok(())
+    }
+
+    fn set_balance(&mut self, account: AccountId, balance: Cents) {
+        self.balances.insert(account, balance);
+        self.batch.put(account_key(account), balance_value(balance));
+    }
+
+    /// Writes the collected changes to the table, atomically. They are on disk after its next checkpoint.
+    pub fn write_batch(&mut self) -> Result<(), BankError> {
+        if !self.batch.is_empty() {
+            self.table.apply(std::mem::take(&mut self.batch))?;
+        }
+        Ok(())
     }
 
     /// Records the sum that an audit has read.
-    pub(crate) fn write_audit(&self, transaction: TransactionId, total: u64) -> Result<(), BankError> {
-        let mut batch = Batch::new();
-        batch.put(audit_key(transaction), total.to_be_bytes());
-        Ok(self.table.apply(batch)?)
+    pub(crate) fn write_audit(&mut self, transaction: TransactionId, total: u64) -> Result<(), BankError> {
+        self.batch.put(audit_key(transaction), total.to_be_bytes());
+        self.write_batch()
     }
 
     /// Sums over all accounts.
-    pub(crate) fn totals(&self) -> Result<Totals, BankError> {
+    pub fn totals(&mut self) -> Result<Totals, BankError> {
         let (accounts, balance) = self.balances()?;
         Ok(Totals {
             accounts,
@@ -180,7 +227,7 @@ impl Books {
     }
 
     /// The number of accounts and the sum of their balances.
-    pub(crate) fn balances(&self) -> Result<(u64, u128), BankError> {
+    pub(crate) fn balances(&mut self) -> Result<(u64, u128), BankError> {
         let (mut accounts, mut sum) = (0, 0);
         let mut after = None;
         loop {
@@ -198,7 +245,7 @@ impl Books {
     }
 
     /// The number of transactions in the ledger.
-    fn ledger_entries(&self) -> Result<u64, BankError> {
+    fn ledger_entries(&mut self) -> Result<u64, BankError> {
         let mut entries = 0;
         let mut after = None;
         loop {
@@ -213,14 +260,12 @@ impl Books {
 
     /// A page of the accounts that follow `after`, sorted by name.
     pub(crate) fn accounts(
-        &self,
+        &mut self,
         after: Option<AccountId>,
         limit: usize,
     ) -> Result<Vec<(AccountId, Cents)>, BankError> {
         let from = after.map_or_else(|| ACCOUNTS.to_vec(), |account| successor(account_key(account)));
-        let entries = self
-            .table
-            .scan(&from, Some(&end_of(ACCOUNTS)), limit.min(MAX_PAGE))?;
+        let entries = self.scan(ACCOUNTS, &from, limit)?;
         let account = |(key, value): (Vec<u8>, Vec<u8>)| {
             let name = String::from_utf8_lossy(&key[ACCOUNTS.len()..]).into_owned();
             let account = name
@@ -233,7 +278,7 @@ impl Books {
 
     /// A page of the ledger after this transaction, sorted by id.
     pub(crate) fn ledger(
-        &self,
+        &mut self,
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, Operation)>, BankError> {
@@ -246,7 +291,7 @@ impl Books {
 
     /// A page of the audits that follow `after`, sorted by id.
     pub(crate) fn audits(
-        &self,
+        &mut self,
         after: Option<TransactionId>,
         limit: usize,
     ) -> Result<Vec<(TransactionId, u64)>, BankError> {
@@ -265,7 +310,7 @@ impl Books {
 
     /// A page of entries with this prefix, by transaction.
     fn scan_by_transaction(
-        &self,
+        &mut self,
         prefix: &[u8],
         after: Option<TransactionId>,
         limit: usize,
@@ -274,9 +319,7 @@ impl Books {
             || prefix.to_vec(),
             |after| successor(transaction_key(prefix, after)),
         );
-        let entries = self
-            .table
-            .scan(&from, Some(&end_of(prefix)), limit.min(MAX_PAGE))?;
+        let entries = self.scan(prefix, &from, limit)?;
         let entry = |(key, value): (Vec<u8>, Vec<u8>)| {
             let bits = <[u8; 16]>::try_from(&key[prefix.len()..]).map(u128::from_be_bytes);
             let transaction = bits.ok().and_then(|bits| TransactionId::from_u128(bits).ok());
@@ -287,8 +330,18 @@ impl Books {
         entries.into_iter().map(entry).collect()
     }
 
-    pub(crate) fn has_applied(&self, transaction: TransactionId) -> Result<bool, BankError> {
-        Ok(self.table.get(&ledger_key(transaction))?.is_some())
+    /// A page of the table's entries with this prefix.
+    fn scan(&mut self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, BankError> {
+        self.write_batch()?;
+        Ok(self
+            .table
+            .scan(from, Some(&end_of(prefix)), limit.min(MAX_PAGE))?)
+    }
+
+    /// Whether the transaction is in the ledger.
+    pub fn has_applied(&self, transaction: TransactionId) -> Result<bool, BankError> {
+        let key = ledger_key(transaction);
+        Ok(self.batch.change(&key).is_some() || self.table.get(&key)?.is_some())
     }
 
     /// Whether the audit's sum is recorded.
@@ -296,10 +349,20 @@ impl Books {
         Ok(self.table.get(&audit_key(transaction))?.is_some())
     }
 
-    /// The balance of an account; None if it is not open.
-    pub(crate) fn balance(&self, account: AccountId) -> Result<Option<Cents>, BankError> {
-        let value = self.table.get(&account_key(account))?;
-        value.map(|value| read_balance(account, &value)).transpose()
+    /// The balance of an account; None if it is not open, or belongs to the other bank.
+    pub(crate) fn balance(&mut self, account: AccountId) -> Result<Option<Cents>, BankError> {
+        if account.bank() != self.bank {
+            return Ok(None);
+        }
+        if let Some(&balance) = self.balances.get(&account) {
+            return Ok(Some(balance));
+        }
+        let Some(value) = self.table.get(&account_key(account))? else {
+            return Ok(None);
+        };
+        let balance = read_balance(account, &value)?;
+        self.balances.insert(account, balance);
+        Ok(Some(balance))
     }
 }
 
@@ -308,7 +371,7 @@ const LEDGER: &[u8] = b"t/";
 const AUDITS: &[u8] = b"u/";
 
 fn account_key(account: AccountId) -> Vec<u8> {
-    [ACCOUNTS, account.to_string().as_bytes()].concat()
+    [ACCOUNTS, account.name().as_bytes()].concat()
 }
 
 fn ledger_key(transaction: TransactionId) -> Vec<u8> {

@@ -13,7 +13,7 @@
 //! An operation passes through [`Holds::promise`], [`Holds::apply`] and [`Holds::settle`], or ends with
 //! [`Holds::release`].
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use thiserror::Error;
 use unanimo_participant::TransactionId;
@@ -23,8 +23,8 @@ use crate::{AccountId, Cents, Operation};
 /// The holds of one bank. They are in memory only; after a restart the participant's journal restores them.
 #[derive(Debug, Default)]
 pub struct Holds {
-    accounts: BTreeMap<AccountId, AccountHolds>,
-    promises: BTreeMap<TransactionId, Operation>,
+    accounts: HashMap<AccountId, AccountHolds>,
+    promises: HashMap<TransactionId, Operation>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Holds {
         &mut self,
         transaction: TransactionId,
         operation: Operation,
-        balance: impl Fn(AccountId) -> Result<Option<Cents>, E>,
+        mut balance: impl FnMut(AccountId) -> Result<Option<Cents>, E>,
     ) -> Result<Result<(), Refusal>, E> {
         // A retried prepare replaces its earlier holds.
         self.release(transaction);
@@ -133,6 +133,11 @@ impl Holds {
             held.is_none_or(|held| held.applied == Flow::default())
         };
         operation.accounts().all(is_settled)
+    }
+
+    /// Whether the transaction has holds.
+    pub fn is_prepared(&self, transaction: TransactionId) -> bool {
+        self.promises.contains_key(&transaction)
     }
 
     /// Takes the holds of an operation without checking balances. Recovery calls this directly, because the

@@ -41,6 +41,7 @@ pub mod audit;
 pub mod audit_locks;
 pub mod bank;
 pub mod bank_with_audits;
+pub mod durability;
 pub mod holds;
 pub mod transfer;
 
@@ -49,7 +50,7 @@ mod books;
 mod operation;
 
 pub use account::{ACCOUNTS_PER_BANK, AccountError, AccountId, BankName, Cents, opening_balances};
-pub use books::{BankError, MAX_PAGE, Totals};
+pub use books::{BankError, Books, MAX_PAGE, Totals};
 pub use operation::{BankRequest, MalformedOperation, Operation, Redo};
 
 /// The messages and the service of `proto/bank.proto`.

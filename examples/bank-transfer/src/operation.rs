@@ -135,16 +135,16 @@ impl Operation {
     pub fn to_wire(self) -> wire::Operation {
         let operation = match self {
             Self::Debit { account, amount } => Kind::Debit(wire::Debit {
-                account: account.to_string(),
+                account: account.name(),
                 amount_cents: amount.get(),
             }),
             Self::Credit { account, amount } => Kind::Credit(wire::Credit {
-                account: account.to_string(),
+                account: account.name(),
                 amount_cents: amount.get(),
             }),
             Self::Transfer { from, to, amount } => Kind::Transfer(wire::Transfer {
-                from: from.to_string(),
-                to: to.to_string(),
+                from: from.name(),
+                to: to.name(),
                 amount_cents: amount.get(),
             }),
         };
@@ -196,7 +196,7 @@ impl BankRequest {
         let kind = match *self {
             Self::Move(operation) => return operation.encode(),
             Self::Check { account, at_least } => Kind::Check(wire::Check {
-                account: account.to_string(),
+                account: account.name(),
                 at_least_cents: at_least.get(),
             }),
             Self::Audit { cut } => Kind::Audit(wire::Audit {
@@ -256,9 +256,10 @@ fn decode(bytes: &[u8]) -> Result<wire::Operation, MalformedOperation> {
 }
 
 fn account(text: &str) -> Result<AccountId, MalformedOperation> {
-    let shortened: String = text.chars().take(40).collect();
-    text.parse()
-        .map_err(|error| MalformedOperation::new(format!("account {shortened:?} {error}")))
+    text.parse().map_err(|error| {
+        let shortened: String = text.chars().take(40).collect();
+        MalformedOperation::new(format!("account {shortened:?} {error}"))
+    })
 }
 
 fn amount(cents: u64) -> Result<Cents, MalformedOperation> {

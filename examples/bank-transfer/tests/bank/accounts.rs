@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt as _;
 use reference_bank::{AccountId, BankError, Cents, Operation};
-use unanimo_participant::{ResourceError, ResourceManager};
+use unanimo_participant::{Durable, ResourceError, ResourceManager};
 use unanimo_table::CheckpointStep;
 
 use crate::world::{ACCOUNTS, World, cents, credit, debit, id, transfer, tx};
@@ -78,6 +78,32 @@ fn commit_is_idempotent() {
     );
     world.commit(1, debit(0, 30));
     assert_eq!(world.balances(), [70, 0, 0]);
+}
+
+#[test]
+fn a_commit_is_visible_and_idempotent_before_its_sync_and_starts_no_checkpoint() {
+    let mut world = World::new([100, 0, 0]);
+    assert_eq!(world.prepare(1, debit(0, 30)), None);
+    for _ in 0..2 {
+        let committing = world.bank.commit(tx(1), debit(0, 30).encode());
+        assert_eq!(committing.now_or_never().unwrap().unwrap(), Durable::AfterSync);
+    }
+    assert_eq!((world.balances(), world.ledger()), (vec![70, 0, 0], vec![tx(1)]));
+    assert_eq!(world.writer.step(), CheckpointStep::Idle);
+}
+
+#[test]
+fn a_retried_prepare_holds_once_and_a_restart_keeps_the_balance() {
+    let mut world = World::new([100, 0, 0]);
+    for _ in 0..2 {
+        assert_eq!(world.prepare(1, debit(0, 70)), None);
+    }
+    world.commit(1, debit(0, 70));
+    for _ in 0..2 {
+        assert!(world.prepare(2, debit(0, 31)).is_some());
+        assert_eq!(world.prepare(2, debit(0, 30)), None);
+        world = world.crash(0);
+    }
 }
 
 #[test]

@@ -1,28 +1,31 @@
-//! Write-ahead log of a bank's changes.
+//! Write-ahead log of a bank's changes: the [`Durability`] of the benchmark's banks on files.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
+use reference_bank::durability::{Durability, SyncCallback};
+use reference_bank::{AccountId, BankError, Books, Cents, Operation};
 use tokio::sync::Notify;
 use unanimo_core::TransactionId;
-use unanimo_journal::{Disk, Journal, JournalFailure, OpenError, Options, Sequence, Writer};
+use unanimo_journal::{AppendError, Disk, Journal, JournalFailure, OpenError, Options, Sequence, Writer};
 use unanimo_table::Checkpointer;
 
-use super::books::Books;
-use super::change::BYTES as CHANGE_BYTES;
-use super::{BankError, Change};
+use super::BANK;
 
 /// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery
 /// reads little. The memtable holds up to about 1.5 times as many.
 const CHANGES_PER_CHECKPOINT: u64 = 65_536;
 
-/// A change takes 28 bytes in a batched record and 64 in a record of its own, so a segment holds at least one
-/// checkpoint's changes.
+/// A change takes 32 bytes in a batched record and about 70 in a record of its own, so a segment holds at
+/// least one checkpoint's changes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 
-const ID_BYTES: usize = 16;
-const ENTRY_BYTES: usize = ID_BYTES + CHANGE_BYTES;
+/// An entry has the id (16 bytes), the numbers of the debited and the credited account (4 each), and the
+/// amount (8).
+const ENTRY_BYTES: usize = 32;
+/// Stands for the account that a debit or a credit lacks.
+const NO_ACCOUNT: u32 = u32::MAX;
 
 /// Maximum changes in one record.
 const MAX_CHANGES_PER_RECORD: usize = 1024;
@@ -31,7 +34,7 @@ const MAX_CHANGES_PER_RECORD: usize = 1024;
 /// their state.
 ///
 /// Records hold ids and changes. Replay skips a change that is already in the table. So a change may be in
-/// both the journal and the table, and concurrent changes may be recorded in any order.
+/// both the journal and the table.
 #[derive(Clone)]
 pub(super) struct ChangeJournal {
     journal: Journal,
@@ -45,18 +48,16 @@ pub(super) struct ChangeJournal {
 /// journal's thread ran it.
 #[derive(Default)]
 struct DurableRecords {
-    pending: Mutex<Vec<(Callback, Result<(), JournalFailure>)>>,
+    pending: Mutex<Vec<(SyncCallback, Result<(), JournalFailure>)>>,
     wakeup: Notify,
 }
-
-type Callback = Box<dyn FnOnce(Result<(), JournalFailure>) + Send>;
 
 impl ChangeJournal {
     /// Opens the journal on this disk and replays the changes that the books lack. Blocks. `checkpointer` has
     /// to belong to the books' table.
     pub(super) fn open(
         disk: Arc<dyn Disk>,
-        books: &Books,
+        books: &mut Books,
         checkpointer: Checkpointer,
     ) -> Result<(Self, Writer), OpenError> {
         let mut options = Options::new("bank changes");
@@ -65,7 +66,9 @@ impl ChangeJournal {
         options.reads_back = false;
         let (journal, writer) = Journal::open(disk, options, &mut |_, record| {
             for (id, change) in decode(record)? {
-                books.apply_change(id, change)?;
+                if !books.has_applied(id)? {
+                    books.apply(id, change)?;
+                }
             }
             Ok(())
         })?;
@@ -82,20 +85,21 @@ impl ChangeJournal {
     }
 
     /// Appends changes to the journal, and calls `durable` when they are on disk. The changes must already be
-    /// in the books, at least in the memtable. A change that is recorded twice is applied once.
-    pub(super) fn record(
+    /// in the table, at least in the memtable. A change that is recorded twice is applied once.
+    fn record(
         &self,
-        changes: &[(TransactionId, Change)],
-        durable: impl FnOnce(Result<(), JournalFailure>) + Send + 'static,
-    ) -> Result<(), BankError> {
+        changes: &[(TransactionId, Operation)],
+        durable: SyncCallback,
+    ) -> Result<(), AppendError> {
         let (records, last) = changes
             .split_at(changes.len().saturating_sub(1) / MAX_CHANGES_PER_RECORD * MAX_CHANGES_PER_RECORD);
         for record in records.chunks(MAX_CHANGES_PER_RECORD) {
             self.journal.append_lazily(encode(record))?;
         }
         let written = Arc::clone(&self.written);
-        let durable = move |result| written.add(Box::new(durable), result);
-        // The journal writes in order, so this record becomes durable after all earlier ones.
+        let durable = move |result| written.add(durable, result);
+        // The journal writes in order, so this record becomes durable after all earlier ones. Without changes
+        // it is empty, and only waits for them.
         let sequence = self.journal.append(encode(last), durable)?;
         let count = changes.len() as u64;
         let before = self.recorded.fetch_add(count, Ordering::Relaxed);
@@ -127,8 +131,22 @@ impl ChangeJournal {
     }
 }
 
+impl Durability for ChangeJournal {
+    fn start_sync(
+        &self,
+        entries: &[(TransactionId, Operation)],
+        done: SyncCallback,
+    ) -> Result<(), BankError> {
+        self.record(entries, done).map_err(log_failed)
+    }
+}
+
+fn log_failed(error: AppendError) -> BankError {
+    BankError::Log(error.into())
+}
+
 impl DurableRecords {
-    fn add(&self, callback: Callback, result: Result<(), JournalFailure>) {
+    fn add(&self, callback: SyncCallback, result: Result<(), JournalFailure>) {
         let failed = result.is_err();
         self.lock().push((callback, result));
         // After a failed write no record becomes durable, so `on_durable` does not wake the callback task.
@@ -140,43 +158,48 @@ impl DurableRecords {
     fn run_callbacks(&self) {
         let pending = std::mem::take(&mut *self.lock());
         for (callback, result) in pending {
-            callback(result);
+            callback(result.map_err(|failure| log_failed(AppendError::Failed(failure))));
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(Callback, Result<(), JournalFailure>)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(SyncCallback, Result<(), JournalFailure>)>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn encode(changes: &[(TransactionId, Change)]) -> Bytes {
+fn encode(changes: &[(TransactionId, Operation)]) -> Bytes {
     let mut record = Vec::with_capacity(changes.len() * ENTRY_BYTES);
     for (id, change) in changes {
-        record.extend_from_slice(&id.as_u128().to_be_bytes());
-        record.extend_from_slice(&change.encode());
+        record.put_u128(id.as_u128());
+        record.put_u32(change.debited().map_or(NO_ACCOUNT, AccountId::number));
+        record.put_u32(change.credited().map_or(NO_ACCOUNT, AccountId::number));
+        record.put_u64(change.amount().get());
     }
     record.into()
 }
 
-fn decode(record: &[u8]) -> Result<Vec<(TransactionId, Change)>, BankError> {
-    let (entries, rest) = record.as_chunks::<ENTRY_BYTES>();
-    let damaged = |what: String| BankError::Damaged { what };
-    if !rest.is_empty() {
-        return Err(damaged(format!(
-            "invalid journal record length: {} bytes",
-            record.len()
-        )));
-    }
-    let decode = |entry: &[u8; ENTRY_BYTES]| {
-        let (id, change) = entry.split_at(ID_BYTES);
-        let id = id.iter().fold(0, |id, byte| id << 8 | u128::from(*byte));
-        let id = TransactionId::from_u128(id)
-            .map_err(|error| damaged(format!("invalid transaction id in a journal record: {error}")))?;
-        let change = Change::decode(change)
-            .map_err(|error| damaged(format!("cannot decode the journal record of {id}: {error}")))?;
-        Ok((id, change))
+fn decode(record: &[u8]) -> Result<Vec<(TransactionId, Operation)>, BankError> {
+    let decode = |entry| {
+        decode_entry(entry).ok_or_else(|| BankError::Damaged {
+            what: format!("invalid entry in a journal record: {entry:02x?}"),
+        })
     };
-    entries.iter().map(decode).collect()
+    record.chunks(ENTRY_BYTES).map(decode).collect()
+}
+
+fn decode_entry(mut entry: &[u8]) -> Option<(TransactionId, Operation)> {
+    let id = TransactionId::from_u128(entry.try_get_u128().ok()?).ok()?;
+    let account = |number| (number < AccountId::NUMBERS).then(|| AccountId::new(BANK, number));
+    let debited = account(entry.try_get_u32().ok()?);
+    let credited = account(entry.try_get_u32().ok()?);
+    let amount = Cents::new(entry.try_get_u64().ok()?)?;
+    let change = match (debited, credited) {
+        (Some(account), None) => Operation::Debit { account, amount },
+        (None, Some(account)) => Operation::Credit { account, amount },
+        (Some(from), Some(to)) => Operation::Transfer { from, to, amount },
+        (None, None) => return None,
+    };
+    Some((id, change))
 }
 
 #[cfg(test)]
@@ -184,17 +207,18 @@ mod tests {
     use std::sync::atomic::AtomicBool;
 
     use futures::FutureExt as _;
+    use reference_bank::Totals;
+    use reference_bank::bank::Bank;
     use tokio::sync::oneshot;
     use unanimo_core::Timestamp;
     use unanimo_journal::{SimulatedDisk, Step, UnsyncedLoss};
-    use unanimo_table::{CheckpointStep, CheckpointWriter, MemoryTable, Table as _};
+    use unanimo_table::{CheckpointStep, CheckpointWriter, MemoryTable, Table};
 
     use super::*;
-    use crate::bank::books::Totals;
 
-    const CHANGE: Change = Change {
-        account: 1,
-        amount: -1,
+    const CHANGE: Operation = Operation::Debit {
+        account: AccountId::new(BANK, 1),
+        amount: Cents::new(1).unwrap(),
     };
 
     fn transaction(number: u128) -> TransactionId {
@@ -204,25 +228,31 @@ mod tests {
     /// Opens the books on `table` and replays the journal on `disk`. If `table` has no accounts yet, first
     /// creates them durably.
     fn open(disk: &SimulatedDisk, table: &MemoryTable) -> (Books, ChangeJournal, Writer, CheckpointWriter) {
-        let table = Arc::new(table.clone());
-        let books = Books::new(Arc::clone(&table) as _);
-        if books.balance(1).unwrap().is_none() {
-            books.open_accounts(2, 1_000_000).unwrap();
-            table.checkpoint().unwrap();
+        let table: Arc<dyn Table> = Arc::new(table.clone());
+        let (checkpointer, mut checkpoints) = Checkpointer::new(Arc::clone(&table));
+        let bank = Bank::new(BANK, Arc::clone(&table), checkpointer.clone());
+        if bank.totals().unwrap().accounts == 0 {
+            let accounts =
+                [0, 1].map(|number| (AccountId::new(BANK, number), Cents::new(1_000_000).unwrap()));
+            assert!(bank.load(&accounts).now_or_never().is_none());
+            assert_eq!(checkpoints.step(), CheckpointStep::Written { callers: 1 });
         }
-        let (checkpointer, checkpoints) = Checkpointer::new(table);
-        let (changes, writer) = ChangeJournal::open(Arc::new(disk.clone()), &books, checkpointer).unwrap();
+        let mut books = Books::new(BANK, table);
+        let (changes, writer) =
+            ChangeJournal::open(Arc::new(disk.clone()), &mut books, checkpointer).unwrap();
         (books, changes, writer, checkpoints)
     }
 
-    fn debit_one(books: &Books, changes: &ChangeJournal, number: u128) -> Arc<AtomicBool> {
+    fn debit_one(books: &mut Books, changes: &ChangeJournal, number: u128) -> Arc<AtomicBool> {
         let (id, change) = (transaction(number), CHANGE);
-        books.apply_change(id, change).unwrap();
+        if !books.has_applied(id).unwrap() {
+            books.apply(id, change).unwrap();
+            books.write_batch().unwrap();
+        }
         let durable = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&durable);
-        let callback =
-            move |result: Result<(), JournalFailure>| flag.store(result.is_ok(), Ordering::Relaxed);
-        changes.record(&[(id, change)], callback).unwrap();
+        let callback = move |result: Result<(), BankError>| flag.store(result.is_ok(), Ordering::Relaxed);
+        changes.record(&[(id, change)], Box::new(callback)).unwrap();
         durable
     }
 
@@ -230,14 +260,14 @@ mod tests {
     fn durable_changes_are_replayed_once_whatever_the_table_has_lost() {
         for seed in 0..20 {
             let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
-            let (books, changes, mut writer, _) = open(&disk, &table);
+            let (mut books, changes, mut writer, _) = open(&disk, &table);
             for number in 1..=10 {
-                let durable = debit_one(&books, &changes, number);
+                let durable = debit_one(&mut books, &changes, number);
                 // At the crash some changes are only in the journal, some also in the table, and one is in
                 // the journal twice.
                 if number == 4 {
                     table.checkpoint().unwrap();
-                    debit_one(&books, &changes, number);
+                    debit_one(&mut books, &changes, number);
                 }
                 while !durable.load(Ordering::Relaxed) {
                     writer.step();
@@ -248,10 +278,11 @@ mod tests {
             table.crash(seed);
             disk.power_on();
             for _ in 0..2 {
-                let (books, ..) = open(&disk, &table);
+                let (mut books, ..) = open(&disk, &table);
                 let totals = Totals {
+                    accounts: 2,
                     balance: 1_999_990,
-                    changes: 10,
+                    ledger_entries: 10,
                 };
                 assert_eq!(books.totals().unwrap(), totals, "seed {seed}");
             }
@@ -259,15 +290,54 @@ mod tests {
     }
 
     #[test]
+    fn a_sync_without_changes_waits_for_the_earlier_ones() {
+        let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
+        let (books, changes, mut writer, _checkpoints) = open(&disk, &table);
+        let bank = Bank::with_durability(books, changes.checkpointer.clone(), Arc::new(changes.clone()));
+        bank.apply(transaction(1), CHANGE).unwrap();
+        assert!(bank.sync_books().now_or_never().is_none());
+        let mut second = Box::pin(bank.sync_books());
+        let mut synced = second.as_mut().now_or_never();
+        assert!(synced.is_none(), "the change is not on disk");
+        while synced.is_none() {
+            writer.step();
+            changes.written.run_callbacks();
+            synced = second.as_mut().now_or_never();
+        }
+        synced.unwrap().unwrap();
+        disk.crash(0);
+        table.crash(0);
+        disk.power_on();
+        assert_eq!(open(&disk, &table).0.totals().unwrap().ledger_entries, 1);
+    }
+
+    #[test]
+    fn records_round_trip() {
+        let (from, to, amount) = (AccountId::new(BANK, 0), AccountId::new(BANK, 999_999), Cents::MAX);
+        let changes = [
+            (transaction(1), CHANGE),
+            (transaction(2), Operation::Credit { account: to, amount }),
+            (transaction(3), Operation::Transfer { from, to, amount }),
+        ];
+        let record = encode(&changes);
+        assert_eq!(decode(&record).unwrap(), changes);
+        for length in [3, ENTRY_BYTES - 1, ENTRY_BYTES + 1] {
+            assert!(decode(&record[..length]).is_err(), "{length} bytes");
+        }
+    }
+
+    #[test]
     fn waiting_callers_get_the_error_of_a_failed_disk() {
         let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
-        let (books, changes, mut writer, _) = open(&disk, &table);
-        books.apply_change(transaction(1), CHANGE).unwrap();
+        let (mut books, changes, mut writer, _) = open(&disk, &table);
+        books.apply(transaction(1), CHANGE).unwrap();
         let (sender, mut received) = oneshot::channel();
-        let callback = move |result: Result<(), JournalFailure>| {
+        let callback = move |result: Result<(), BankError>| {
             let _ = sender.send(result.is_err());
         };
-        changes.record(&[(transaction(1), CHANGE)], callback).unwrap();
+        changes
+            .record(&[(transaction(1), CHANGE)], Box::new(callback))
+            .unwrap();
         disk.fail_nth_sync(1, UnsyncedLoss::Nothing);
         let mut running = Box::pin(changes.run_callbacks());
         assert_eq!(writer.step(), Step::Failed);
@@ -281,9 +351,9 @@ mod tests {
     #[test]
     fn the_journal_retains_changes_until_the_table_has_them_on_disk() {
         let (disk, table) = (SimulatedDisk::new(), MemoryTable::new());
-        let (books, changes, mut writer, mut checkpoints) = open(&disk, &table);
+        let (mut books, changes, mut writer, mut checkpoints) = open(&disk, &table);
         for number in 1..=u128::from(CHANGES_PER_CHECKPOINT) {
-            debit_one(&books, &changes, number);
+            debit_one(&mut books, &changes, number);
             if number % 1024 == 0 {
                 writer.step();
             }

@@ -1,160 +1,104 @@
-//! The benchmark's bank, which applies the same changes with and without a transaction.
+//! The benchmark's banks, which apply the same changes with and without a transaction.
 //!
-//! It is an instrument, and does as little as a durable bank can, so that the figures show the cost of
-//! Unanimo. The bank of `examples/bank-transfer` would add its own: it reads its table several times for each
-//! branch, starts a checkpoint after each commit, and on a database takes further locks for its audits.
+//! A bank on files is the plain [`Bank`] of `examples/bank-transfer`, with its operations and holds. The
+//! benchmark adds two things. `service` has the plain calls, which apply an operation without a transaction.
+//! `change_journal` makes the bank's books durable with a small sequential write, because a checkpoint of the
+//! table for each group of plain calls would make the baseline needlessly slow.
 //!
-//! Plain and transactional changes share the books, the entry format and the journal, so the difference
-//! between them is the cost of the transaction. A plain change is acknowledged after its forced write. A
-//! transactional change is already durable in the participant's journal once it is prepared, so its record in
-//! the bank's journal can linger and share a forced write with others.
+//! Plain and transactional changes share the books and the journal, so the difference between them is the
+//! cost of the transaction. A plain change is acknowledged after its forced write. A transactional change is
+//! already durable in the participant's journal once it is prepared, so its record in the bank's journal can
+//! linger and share a forced write with others.
 //!
-//! A bank that keeps its accounts in a database makes the same changes with SQL.
+//! A bank that keeps its accounts in a database applies the same operations with SQL.
+//!
+//! [`Bank`]: reference_bank::bank::Bank
 
-mod accounts;
-mod books;
-mod change;
 mod change_journal;
 mod on_mariadb;
 mod on_postgres;
 mod plain_sql;
-mod resource_manager;
 mod service;
 mod serving;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use reference_bank::{AccountId, BankName, Cents, Operation};
+use tonic::Status;
+use unanimo_postgres::BoxError;
 
-use thiserror::Error;
-use tokio::sync::oneshot;
-use unanimo_core::TransactionId;
-use unanimo_journal::{AppendError, Disk, JournalFailure, OpenError, Writer};
-use unanimo_participant::ResourceError;
-use unanimo_table::{Checkpointer, Table, TableError};
-
-pub(crate) use change::Change;
 pub(crate) use on_mariadb::MariaDbBank;
 pub(crate) use on_postgres::PostgresBank;
 pub use serving::{BankConfig, ServingError, serve};
 
-use accounts::{Accounts, AppliedChange, Refusal};
-use books::{Books, Totals};
-use change_journal::ChangeJournal;
+/// The name in the accounts of every bank. The benchmark has more banks than there are names, and tells them
+/// apart by their participant ids.
+const BANK: BankName = BankName::North;
 
-/// One bank. Clones share their state.
-#[derive(Clone)]
-pub(crate) struct Bank {
-    books: Books,
-    checkpointer: Checkpointer,
-    journal: ChangeJournal,
-    accounts: Arc<Mutex<Accounts>>,
+/// The operation that adds `amount` to an account: a debit if the amount is negative, otherwise a credit. The
+/// benchmark's calls and SQL tables have changes in this signed form.
+pub(crate) fn to_operation(account: u32, amount: i64) -> Result<Operation, Status> {
+    let is_debit = amount < 0;
+    let account = to_account(account)?;
+    let amount = Cents::new(amount.unsigned_abs())
+        .filter(|&cents| cents != Cents::ZERO)
+        .ok_or_else(|| Status::invalid_argument(format!("the amount {amount} is zero or too large")))?;
+    Ok(match is_debit {
+        true => Operation::Debit { account, amount },
+        false => Operation::Credit { account, amount },
+    })
 }
 
-/// A fatal error of a bank.
-#[derive(Debug, Error)]
-enum BankError {
-    /// The table failed. The last change may or may not be on disk.
-    #[error(transparent)]
-    Table(#[from] TableError),
-    /// The journal failed. The last change may or may not be on disk.
-    #[error(transparent)]
-    Journal(#[from] AppendError),
-    #[error("the journal writer has stopped")]
-    WriterLost,
-    /// The table or the journal contains malformed data, or a prepared change cannot be applied.
-    #[error("the accounts are damaged: {what}")]
-    Damaged { what: String },
-}
-
-impl From<BankError> for ResourceError {
-    /// Every `BankError` is fatal: a retry would not succeed.
-    fn from(error: BankError) -> Self {
-        Self::failed(error)
+fn to_account(number: u32) -> Result<AccountId, Status> {
+    match number < AccountId::NUMBERS {
+        true => Ok(AccountId::new(BANK, number)),
+        false => Err(Status::invalid_argument(format!(
+            "the account number {number} has more than six digits"
+        ))),
     }
 }
 
-impl Bank {
-    /// Opens the bank over this table and this disk, with the table's checkpointer. No change becomes durable
-    /// until the caller runs the returned writer.
-    fn open(
-        disk: Arc<dyn Disk>,
-        table: Arc<dyn Table>,
-        checkpointer: Checkpointer,
-    ) -> Result<(Self, Writer), OpenError> {
-        let books = Books::new(table);
-        let (journal, writer) = ChangeJournal::open(disk, &books, checkpointer.clone())?;
-        let bank = Self {
-            accounts: Arc::new(Mutex::new(Accounts::new(books.clone()))),
-            books,
-            checkpointer,
-            journal,
-        };
-        Ok((bank, writer))
+/// The inverse of [`to_operation`].
+///
+/// # Panics
+///
+/// For a transfer within a bank, which neither [`to_operation`] nor [`decode_change`] returns.
+fn account_and_amount(operation: Operation) -> (u32, i64) {
+    match operation {
+        Operation::Debit { account, amount } => (account.number(), -amount.get().cast_signed()),
+        Operation::Credit { account, amount } => (account.number(), amount.get().cast_signed()),
+        Operation::Transfer { .. } => unreachable!("{operation:?} changes two accounts"),
     }
+}
 
-    /// Opens accounts with this balance, and returns when they are on disk.
-    async fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), BankError> {
-        self.accounts().open(accounts, balance)?;
-        Ok(self.checkpointer.wait_durable().await?)
+/// Decodes the operation of a branch at a bank in a database, whose statements change one account.
+fn decode_change(bytes: &[u8]) -> Result<Operation, BoxError> {
+    match Operation::decode(bytes)? {
+        Operation::Transfer { .. } => Err("this bank takes only debits and credits".into()),
+        change => Ok(change),
     }
+}
 
-    /// A consistent sum over all accounts.
-    fn totals(&self) -> Result<Totals, BankError> {
-        let mut accounts = self.accounts();
-        accounts.write_unsynced()?;
-        self.books.totals()
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Applies a change without a transaction, idempotent by id, and returns when it is on disk.
-    async fn change_plainly(
-        &self,
-        id: TransactionId,
-        change: Change,
-    ) -> Result<Result<(), Refusal>, BankError> {
-        let applied = match self.accounts().change(id, change)? {
-            Ok(applied) => applied,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        self.until_durable(vec![applied]).await?;
-        Ok(Ok(()))
-    }
-
-    /// Returns when all committed changes are on disk.
-    async fn sync(&self) -> Result<(), BankError> {
-        let applied = self.accounts().take_unsynced()?;
-        match applied.is_empty() {
-            true => Ok(()),
-            false => self.until_durable(applied).await,
+    #[test]
+    fn signed_changes_round_trip() {
+        for amount in [-i64::MAX, -1, 1, i64::MAX] {
+            let bytes = to_operation(77, amount).unwrap().encode();
+            assert_eq!(account_and_amount(decode_change(&bytes).unwrap()), (77, amount));
         }
     }
 
-    /// Waits until applied changes are on disk, and makes their credits available.
-    async fn until_durable(&self, applied: Vec<AppliedChange>) -> Result<(), BankError> {
-        let (sender, durable) = oneshot::channel();
-        let accounts = Arc::clone(&self.accounts);
-        let changes: Vec<_> = applied
-            .iter()
-            .map(|applied| (applied.id, applied.change))
-            .collect();
-        // The callback marks the changes as durable, because this future may be dropped before the write
-        // completes.
-        let callback = move |result: Result<(), JournalFailure>| {
-            if result.is_ok() {
-                accounts
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .settle(&applied);
-            }
-            let _ = sender.send(result);
-        };
-        self.journal.record(&changes, callback)?;
-        match durable.await {
-            Ok(result) => Ok(result.map_err(AppendError::Failed)?),
-            // The channel closes without a result only if the writer panicked.
-            Err(_) => Err(BankError::WriterLost),
+    #[test]
+    fn other_changes_are_refused() {
+        for (account, amount) in [(1, 0), (1, i64::MIN), (AccountId::NUMBERS, 1)] {
+            assert!(to_operation(account, amount).is_err(), "{account}, {amount}");
         }
-    }
-
-    fn accounts(&self) -> MutexGuard<'_, Accounts> {
-        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
+        let transfer = Operation::Transfer {
+            from: AccountId::new(BANK, 1),
+            to: AccountId::new(BANK, 2),
+            amount: Cents::MAX,
+        };
+        assert!(decode_change(&transfer.encode()).is_err());
     }
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use reference_bank::Operation;
 use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
@@ -13,8 +14,8 @@ use unanimo_mariadb::{
 };
 use unanimo_participant::ParticipantOptions;
 
-use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
+use super::{account_and_amount, decode_change};
 use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
@@ -51,8 +52,8 @@ impl Reservation for AccountReservation {
     }
 
     async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
-        let (id, change) = (sql.transaction(), Change::decode(operation)?);
-        let is_possible = match change.amount < 0 {
+        let (id, change) = (sql.transaction(), decode_change(operation)?);
+        let is_possible = match change.debited().is_some() {
             true => update(sql, change).await?,
             false => insert_credit(sql, id, change).await?,
         };
@@ -60,8 +61,8 @@ impl Reservation for AccountReservation {
     }
 
     async fn confirm(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        let (id, change) = (sql.transaction(), Change::decode(operation)?);
-        if change.amount < 0 {
+        let (id, change) = (sql.transaction(), decode_change(operation)?);
+        if change.debited().is_some() {
             return Ok(insert(sql, id, change).await?);
         }
         update(sql, change).await?;
@@ -69,13 +70,8 @@ impl Reservation for AccountReservation {
     }
 
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        let Change { account, amount } = Change::decode(operation)?;
-        if amount < 0 {
-            let refund = Change {
-                account,
-                amount: -amount,
-            };
-            update(sql, refund).await?;
+        if let Operation::Debit { account, amount } = decode_change(operation)? {
+            update(sql, Operation::Credit { account, amount }).await?;
             return Ok(());
         }
         let id = sql.transaction().as_u128().to_be_bytes();
@@ -88,23 +84,23 @@ impl Reservation for AccountReservation {
 }
 
 /// Changes the balance. False if there is no such account, or too little money.
-async fn update(sql: &mut Conn, change: Change) -> Result<bool, Error> {
-    let Change { account, amount } = change;
+async fn update(sql: &mut Conn, change: Operation) -> Result<bool, Error> {
+    let (account, amount) = account_and_amount(change);
     sql.exec_drop(UPDATE, (amount, account, amount)).await?;
     Ok(sql.affected_rows() == 1)
 }
 
-async fn insert(sql: &mut Conn, id: TransactionId, change: Change) -> Result<(), Error> {
+async fn insert(sql: &mut Conn, id: TransactionId, change: Operation) -> Result<(), Error> {
+    let (account, amount) = account_and_amount(change);
     let id = id.as_u128().to_be_bytes();
-    sql.exec_drop(INSERT, (&id[..], change.account, change.amount))
-        .await
+    sql.exec_drop(INSERT, (&id[..], account, amount)).await
 }
 
 /// Records a credit without changing the balance. False if there is no such account.
-async fn insert_credit(sql: &mut Conn, id: TransactionId, change: Change) -> Result<bool, Error> {
+async fn insert_credit(sql: &mut Conn, id: TransactionId, change: Operation) -> Result<bool, Error> {
+    let (account, amount) = account_and_amount(change);
     let id = id.as_u128().to_be_bytes();
-    sql.exec_drop(INSERT_CREDIT, (&id[..], change.amount, change.account))
-        .await?;
+    sql.exec_drop(INSERT_CREDIT, (&id[..], amount, account)).await?;
     Ok(sql.affected_rows() == 1)
 }
 
@@ -157,7 +153,7 @@ impl PlainConnection for Conn {
         Self::new(opts).await
     }
 
-    async fn change(&mut self, id: TransactionId, change: Change, commit: Commit) -> Result<bool, Error> {
+    async fn change(&mut self, id: TransactionId, change: Operation, commit: Commit) -> Result<bool, Error> {
         let (begin, roll_back) = match commit {
             Commit::OnePhase => ("start transaction".to_owned(), "rollback".to_owned()),
             Commit::TwoPhase => (

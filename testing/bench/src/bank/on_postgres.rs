@@ -4,14 +4,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use reference_bank::Operation;
 use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
 use unanimo_participant::{Enlistment, ParticipantOptions};
 use unanimo_postgres::tokio_postgres::{Client, Error, NoTls, Statement, connect};
 use unanimo_postgres::{BoxError, ConnectError, Postgres, PostgresOptions, Sql, Vote};
 
-use super::Change;
 use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
+use super::{account_and_amount, decode_change, to_operation};
 use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
@@ -57,22 +58,23 @@ impl PostgresBank {
 
 /// Runs the operation of a branch in a one-shot transaction.
 async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    apply_change(sql, Change::decode(&operation)?).await
+    apply_change(sql, decode_change(&operation)?).await
 }
 
-async fn apply_change(sql: &Sql, change: Change) -> Result<Vote, BoxError> {
-    let account = change.account.cast_signed();
-    if sql.execute(UPDATE, &[&account, &change.amount]).await? == 0 {
+async fn apply_change(sql: &Sql, change: Operation) -> Result<Vote, BoxError> {
+    let (account, amount) = account_and_amount(change);
+    let account = account.cast_signed();
+    if sql.execute(UPDATE, &[&account, &amount]).await? == 0 {
         return Ok(Vote::no(REFUSED));
     }
     let id = sql.transaction().to_string();
-    sql.execute(INSERT, &[&id, &account, &change.amount]).await?;
+    sql.execute(INSERT, &[&id, &account, &amount]).await?;
     Ok(Vote::Yes)
 }
 
 /// Applies the change of a call that has joined an interactive transaction. A refusal is returned as an
 /// error, not as a vote.
-async fn apply_joined(sql: &mut Sql, change: Change) -> Result<(), BoxError> {
+async fn apply_joined(sql: &mut Sql, change: Operation) -> Result<(), BoxError> {
     match apply_change(sql, change).await? {
         Vote::Yes | Vote::ReadOnly => Ok(()),
         Vote::No { reason } => Err(reason.into()),
@@ -98,14 +100,15 @@ impl PlainConnection for PlainPostgres {
         })
     }
 
-    async fn change(&mut self, id: TransactionId, change: Change, commit: Commit) -> Result<bool, Error> {
-        let (client, account) = (&self.client, change.account.cast_signed());
+    async fn change(&mut self, id: TransactionId, change: Operation, commit: Commit) -> Result<bool, Error> {
+        let (account, amount) = account_and_amount(change);
+        let (client, account) = (&self.client, account.cast_signed());
         client.batch_execute("begin").await?;
-        if client.execute(&self.update, &[&account, &change.amount]).await? == 0 {
+        if client.execute(&self.update, &[&account, &amount]).await? == 0 {
             client.batch_execute("rollback").await?;
             return Ok(false);
         }
-        let values = (id.to_string(), account, change.amount);
+        let values = (id.to_string(), account, amount);
         client
             .execute(&self.insert, &[&values.0, &values.1, &values.2])
             .await?;
@@ -162,7 +165,7 @@ impl bank_server::Bank for PostgresBank {
     ) -> Result<Response<wire::ChangeWithinReply>, Status> {
         let enlistment = Enlistment::of(&request)?.clone();
         let wire::ChangeWithinRequest { account, amount } = request.into_inner();
-        let change = Change { account, amount };
+        let change = to_operation(account, amount)?;
         let joined = self.postgres.join(&enlistment, async move |sql: &mut Sql| {
             apply_joined(sql, change).await
         });

@@ -3,11 +3,11 @@
 use std::error::Error;
 use std::sync::{Mutex, PoisonError};
 
+use reference_bank::Operation;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use unanimo_core::{TransactionId, error_chain};
 
-use super::Change;
 use super::service::read_plain_change;
 use crate::wire;
 
@@ -30,7 +30,7 @@ pub(super) trait PlainConnection: Sized + Send {
     fn change(
         &mut self,
         id: TransactionId,
-        change: Change,
+        change: Operation,
         commit: Commit,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }

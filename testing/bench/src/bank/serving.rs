@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use reference_bank::Books;
+use reference_bank::bank::Bank;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tower::Layer as _;
@@ -15,7 +17,8 @@ use unanimo_participant::{
 use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
 use unanimo_transport::{Keepalive, SystemClock, TcpConnector};
 
-use super::{Bank, MariaDbBank, PostgresBank};
+use super::change_journal::ChangeJournal;
+use super::{BANK, MariaDbBank, PostgresBank};
 use crate::databases::{AdapterSettings, DatabaseUrl, IN_FLIGHT};
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;
@@ -155,10 +158,12 @@ fn open_bank(config: &BankConfig, syncs: &Syncs) -> Result<Bank, ServingError> {
     // The thread exits when the last handle to the checkpointer is dropped.
     drop(writer.spawn().map_err(|source| config.data_error(source))?);
     let changes = RealDisk::open(config.data.join("changes")).map_err(|source| config.data_error(source))?;
-    let (bank, writer) = Bank::open(syncs.count_disk(Arc::new(changes)), accounts, checkpointer)?;
+    let changes = syncs.count_disk(Arc::new(changes));
+    let mut books = Books::new(BANK, accounts);
+    let (journal, writer) = ChangeJournal::open(changes, &mut books, checkpointer.clone())?;
     drop(writer.spawn().map_err(|source| config.data_error(source))?);
-    drop(tokio::spawn(bank.journal.clone().run_callbacks()));
-    Ok(bank)
+    drop(tokio::spawn(journal.clone().run_callbacks()));
+    Ok(Bank::with_durability(books, checkpointer, Arc::new(journal)))
 }
 
 async fn serve_with(

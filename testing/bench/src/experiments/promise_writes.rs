@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
+use reference_bank::Operation;
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 use unanimo_core::{RequestHash, Timestamp, TransactionId};
 use unanimo_mariadb::mysql_async::Conn;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
@@ -13,7 +15,7 @@ use unanimo_postgres::BoxError;
 use unanimo_postgres::tokio_postgres::{Client, NoTls, connect};
 
 use crate::ClusterSettings;
-use crate::bank::{Change, MariaDbBank, PostgresBank};
+use crate::bank::{MariaDbBank, PostgresBank, to_operation};
 use crate::cluster::world::{CLUSTER, new_folder};
 use crate::databases::{AdapterSettings, DatabaseServer};
 
@@ -62,7 +64,7 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
         .ok_or("the bank has no journal in its database")?;
     let standing = journal.heartbeat(UNUSED_ADDRESS).await?;
     journal.confirm(standing.witness.generation, None).await?;
-    for (transaction, change) in changes() {
+    for (transaction, change) in changes()? {
         let record = Bytes::from_static(&[0; 200]);
         prepare(&bank, transaction, change).await?;
         let promised = journal.promise(transaction, RequestHash::NONE, record).await?;
@@ -92,24 +94,26 @@ async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
         Ok::<_, BoxError>(row.ok_or("the server does not count its forced writes")?.1)
     };
     let before = forced_writes().await?;
-    for (transaction, change) in changes() {
+    for (transaction, change) in changes()? {
         prepare(&bank.accounts, transaction, change).await?;
     }
     Ok(forced_writes().await? - before)
 }
 
 /// A debit of each account.
-fn changes() -> impl Iterator<Item = (TransactionId, Change)> {
-    (0..PROMISES).map(|account| {
-        let transaction = TransactionId::new(Timestamp::from_unix_ms(1), account.into());
-        (transaction, Change { account, amount: -1 })
-    })
+fn changes() -> Result<Vec<(TransactionId, Operation)>, Status> {
+    (0..PROMISES)
+        .map(|account| {
+            let transaction = TransactionId::new(Timestamp::from_unix_ms(1), account.into());
+            Ok((transaction, to_operation(account, -1)?))
+        })
+        .collect()
 }
 
 async fn prepare(
     bank: &impl ResourceManager,
     transaction: TransactionId,
-    change: Change,
+    change: Operation,
 ) -> Result<(), BoxError> {
     match bank.prepare(transaction, change.encode()).await? {
         Preparation::Yes { .. } => Ok(()),

@@ -13,7 +13,7 @@ use tonic::{Request, Status};
 use unanimo_client::{CallError, Client, CommitError, SubmitError};
 use unanimo_core::{Decision, Operation, ParticipantId};
 
-use crate::bank::Change;
+use crate::bank::to_operation;
 use crate::wire::bank_client::BankClient;
 use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
 
@@ -68,6 +68,8 @@ pub(crate) enum PaymentResult {
 /// A payment whose outcome is unknown, or that could not be started. It ends the run.
 #[derive(Debug, Error)]
 pub(crate) enum PayError {
+    #[error("a payment has an invalid change: {0}")]
+    Invalid(Status),
     #[error("a plain call to a bank failed: {0}")]
     Plain(Status),
     /// A one-shot transaction failed.
@@ -103,30 +105,35 @@ impl Payer {
     async fn pay_plainly(&self, mode: PaymentMode) -> Result<PaymentResult, PayError> {
         let id = self.client.new_transaction().as_u128().to_be_bytes();
         let id = Bytes::copy_from_slice(&id);
-        let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
-            let mut bank = BankClient::new(bank.clone());
-            let mut request = Request::new(ChangePlainlyRequest {
-                id: id.clone(),
-                account: change.account,
-                amount: change.amount,
-            });
-            request.set_timeout(TIMEOUT);
-            async move {
-                match mode {
-                    PaymentMode::Prepared => bank.change_in_two_phases(request).await,
-                    _ => bank.change_plainly(request).await,
+        let calls = self
+            .banks
+            .iter()
+            .zip(self.changes())
+            .map(|((_, bank), (account, amount))| {
+                let mut bank = BankClient::new(bank.clone());
+                let mut request = Request::new(ChangePlainlyRequest {
+                    id: id.clone(),
+                    account,
+                    amount,
+                });
+                request.set_timeout(TIMEOUT);
+                async move {
+                    match mode {
+                        PaymentMode::Prepared => bank.change_in_two_phases(request).await,
+                        _ => bank.change_plainly(request).await,
+                    }
                 }
-            }
-        });
+            });
         try_join_all(calls).await.map_err(PayError::Plain)?;
         Ok(PaymentResult::Committed)
     }
 
     async fn pay_one_shot(&self) -> Result<PaymentResult, PayError> {
-        let branch = |((bank, _), change): (&(ParticipantId, Channel), Change)| {
-            (bank.clone(), Operation::new(change.encode()))
-        };
-        let branches = self.banks.iter().zip(self.changes()).map(branch).collect();
+        let mut branches = Vec::with_capacity(self.banks.len());
+        for ((bank, _), (account, amount)) in self.banks.iter().zip(self.changes()) {
+            let operation = to_operation(account, amount).map_err(PayError::Invalid)?;
+            branches.push((bank.clone(), Operation::new(operation.encode())));
+        }
         let transaction = self.client.new_transaction();
         let decision = self.client.submit(transaction, branches, TIMEOUT).await?;
         Ok(PaymentResult::from(&decision))
@@ -134,30 +141,31 @@ impl Payer {
 
     async fn pay_interactively(&self) -> Result<PaymentResult, PayError> {
         let transaction = self.client.begin(TIMEOUT).await?;
-        let calls = self.banks.iter().zip(self.changes()).map(|((_, bank), change)| {
-            let mut bank = BankClient::new(transaction.channel(bank.clone()));
-            let request = ChangeWithinRequest {
-                account: change.account,
-                amount: change.amount,
-            };
-            async move { bank.change_within(request).await }
-        });
+        let calls = self
+            .banks
+            .iter()
+            .zip(self.changes())
+            .map(|((_, bank), (account, amount))| {
+                let mut bank = BankClient::new(transaction.channel(bank.clone()));
+                let request = ChangeWithinRequest { account, amount };
+                async move { bank.change_within(request).await }
+            });
         try_join_all(calls).await.map_err(PayError::Within)?;
         let decision = transaction.commit(TIMEOUT).await?;
         Ok(PaymentResult::from(&decision))
     }
 
-    /// The change at each bank: the first bank pays all others.
-    fn changes(&self) -> impl Iterator<Item = Change> {
+    /// The account and the signed amount at each bank: the first bank pays all others.
+    fn changes(&self) -> impl Iterator<Item = (u32, i64)> {
         let AccountRange { count, hot } = self.accounts;
         let others = self.banks.len() as i64 - 1;
-        (0..=others).map(move |index| Change {
-            account: if hot && index == 0 {
+        (0..=others).map(move |index| {
+            let account = if hot && index == 0 {
                 0
             } else {
                 rand::rng().random_range(0..count)
-            },
-            amount: if index == 0 { -others } else { 1 },
+            };
+            (account, if index == 0 { -others } else { 1 })
         })
     }
 }
@@ -188,11 +196,11 @@ mod tests {
                 banks: (0..members).map(bank).collect(),
                 accounts: AccountRange { count: 5, hot: true },
             };
-            let changes: Vec<Change> = payer.changes().collect();
+            let changes: Vec<_> = payer.changes().collect();
             assert_eq!(changes.len(), members);
-            assert_eq!(changes.iter().map(|change| change.amount).sum::<i64>(), 0);
-            assert_eq!(changes[0].account, 0);
-            assert!(changes.iter().all(|change| change.account < 5));
+            assert_eq!(changes.iter().map(|(_, amount)| amount).sum::<i64>(), 0);
+            assert_eq!(changes[0].0, 0);
+            assert!(changes.iter().all(|&(account, _)| account < 5));
         }
     }
 }
