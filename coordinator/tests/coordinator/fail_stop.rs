@@ -16,7 +16,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use unanimo_coordinator::{Parts, RunError, run_with};
 use unanimo_core::{Decision, Timestamp, TransactionId};
-use unanimo_harness::eventually;
+use unanimo_harness::{FailingCalls, SmallDisk, eventually};
 use unanimo_proto::v1;
 use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
@@ -26,7 +26,6 @@ use crate::cluster::{
     TIMEOUT, TestCluster, TestParticipant, free_port, listen, new_transaction, registration, retry_if_slow,
     submit_request,
 };
-use crate::disk_faults::{FailingCalls, SmallDisk};
 use crate::node_process::NodeProcess;
 
 /// The destination of the nodes' standard error.

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use tonic::Request;
-use unanimo_harness::eventually;
+use unanimo_harness::{Collector, eventually};
 use unanimo_proto::v1;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 
 use crate::cluster::{
     ReceivedMessage, TestParticipant, new_transaction, registration, submit_request, until_known,
 };
-use crate::collector::Collector;
 use crate::process::Node;
 
 const TRACE: u128 = 0x0af7_6519_16cd_43dd_8448_eb21_1c80_319c;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::post;
 use unanimo_harness::Log;
+use unanimo_harness::mistakes::{MOVES, endings, serve_tenant, set_up};
 use unanimo_http::{Dialect, IdempotencyOptions, Transaction};
 use unanimo_service_database::session::Session;
 use unanimo_service_database::world::World;
 
-use crate::mistakes::{MOVES, endings, serve_tenant, set_up};
 use crate::shop::{Shop, long_timeouts, order, send};
 
 const ROUTE: &str = "/orders/{number}/{plan}";

@@ -2,13 +2,12 @@
 
 use http::header::RETRY_AFTER;
 use tokio::task::block_in_place;
-use unanimo_harness::{MariaDbServer, PostgresServer, Proxy};
+use unanimo_harness::{AbsentStandby, MariaDbServer, PostgresServer, Proxy};
 use unanimo_http::Dialect;
 use unanimo_service_database::servers::folder;
 use unanimo_service_database::session::Service;
 use unanimo_service_database::world::World;
 
-use crate::absent_standby::AbsentStandby;
 use crate::shop::{Shop, long_timeouts, order, send};
 
 #[tokio::test(flavor = "multi_thread")]

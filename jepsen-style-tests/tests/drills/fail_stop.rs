@@ -8,10 +8,9 @@ use reference_bank::transfer::branches;
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::{AccountId, BankName, Cents, wire};
 use unanimo_client::{Client, Decision, TransactionId};
-use unanimo_harness::eventually;
+use unanimo_harness::{FailingCalls, eventually};
 
 use crate::PROGRAM;
-use crate::disk_faults::FailingCalls;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FAILING: Role = Role::Bank(BankName::South);

@@ -4,8 +4,6 @@
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 
-#[path = "../../../coordinator/tests/coordinator/disk_faults/mod.rs"]
-mod disk_faults;
 mod fail_stop;
 mod lost_cluster;
 mod monitoring;

@@ -13,12 +13,11 @@ use serde_json::Value;
 use tokio::time::sleep;
 use unanimo_client::Client;
 use unanimo_harness::{
-    NodeConfig, PortBlock, Processes, Program, PrometheusServer, coordinator_arguments, eventually,
-    participant_arguments,
+    NodeConfig, PortBlock, Processes, Program, PrometheusServer, SmallDisk, coordinator_arguments,
+    eventually, participant_arguments,
 };
 
 use crate::PROGRAM;
-use crate::disk_faults::SmallDisk;
 use crate::fail_stop::{open_accounts, transfers};
 
 const RULES: &str = include_str!("../../../deploy/monitoring/alerts.yml");

@@ -3,11 +3,6 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-#[path = "../../../resources/postgres/tests/postgres/absent_standby.rs"]
-mod absent_standby;
-#[allow(dead_code)]
-#[path = "../../../coordinator/tests/coordinator/collector.rs"]
-mod collector;
 mod formats;
 mod inbox;
 mod outbox;

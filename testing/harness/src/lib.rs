@@ -54,6 +54,10 @@
 //! | watch or change the bytes of a connection | [`Tap`] |
 //! | see whether a server closes idle connections | [`is_closed_within`] |
 //! | read the log or the metrics | [`Log`], [`TestMetrics`] |
+//! | read exported spans | [`Collector`] |
+//! | fill a disk, or fail system calls | [`SmallDisk`], [`FailingCalls`] |
+//! | make PostgreSQL's commits wait | [`AbsentStandby`] |
+//! | misuse a lent SQL connection | [`mistakes`] |
 //! | issue expired or odd certificates | [`Authority`] |
 //! | try a web page | [`Chromium`] |
 //! | run a test with other environment variables | [`rerun_test`] |
@@ -62,7 +66,8 @@
 //!
 //! `coordinator`, the default, adds the clusters and [`faults`]. Crates below the coordinator turn it off, so
 //! that their tests do not compile one. `authority` adds only [`Authority`], and `browser` only [`Chromium`];
-//! the default includes both.
+//! the default includes both. `collector` adds [`Collector`], and `sql` adds [`AbsentStandby`] and
+//! [`mistakes`].
 //!
 //! Left out: a network that understands the protocol, and checkers of histories. Both are in
 //! `jepsen-style-tests`.
@@ -113,6 +118,9 @@ pub use servers::tls::{make_certificates, tls_acceptor};
 pub use testing::authority::{Authority, Validity};
 #[cfg(feature = "browser")]
 pub use testing::chromium::Chromium;
+#[cfg(feature = "collector")]
+pub use testing::collector::Collector;
+pub use testing::disks::{FailingCalls, SmallDisk};
 pub use testing::idle_client::{HTTP2_PREFACE, is_closed_within};
 pub use testing::log::Log;
 pub use testing::metrics::{TestMetrics, once};
@@ -122,5 +130,7 @@ pub use testing::waiting::{
     PATIENCE, eventually, eventually_blocking, retry_until_ok, wait_until, wait_until_blocking,
     within_patience,
 };
+#[cfg(feature = "sql")]
+pub use testing::{absent_standby::AbsentStandby, mistakes};
 #[cfg(feature = "coordinator")]
 pub use unanimo_coordinator::duration;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::task::block_in_place;
+use unanimo_harness::mistakes::{EFFECT, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 use unanimo_harness::{Log, MariaDbServer, PostgresServer, wait_until};
 use unanimo_messages::saga::{Progress, Saga, Status, Step};
 use unanimo_messages::{
@@ -19,7 +20,6 @@ use unanimo_service_database::world::{World, message};
 use super::broker::Broker;
 use super::consumers::{quick, until_empty};
 use super::crashing_database::CrashingSession;
-use super::mistakes::{EFFECT, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 use super::sagas::{Order, Shop, wait_for};
 
 /// Two attempts, and one connection for all borrowers.

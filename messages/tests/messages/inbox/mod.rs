@@ -11,8 +11,6 @@ mod lost_clients;
 mod lost_commits;
 mod marks;
 mod metrics;
-#[path = "../../../../resources/sql/tests/sql/mistakes.rs"]
-mod mistakes;
 mod offsets;
 mod outages;
 mod own_sqlx;

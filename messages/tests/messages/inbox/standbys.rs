@@ -2,7 +2,7 @@
 
 use tokio::select;
 use tokio::task::block_in_place;
-use unanimo_harness::PostgresServer;
+use unanimo_harness::{AbsentStandby, PostgresServer};
 use unanimo_messages::saga::{CallKeys, Progress, Saga, Step, create_saga_tables};
 use unanimo_messages::{BoxError, Connection as _, Database, Dialect, Outbox, Sql as _};
 use unanimo_service_database::servers::folder;
@@ -10,7 +10,6 @@ use unanimo_service_database::world::World;
 use unanimo_sql::DatabasePool;
 
 use super::sagas::{Checkout, Order};
-use crate::absent_standby::AbsentStandby;
 
 async fn start(name: &str) -> (PostgresServer, World) {
     let server = block_in_place(|| PostgresServer::start(&folder(name), &[])).unwrap();

@@ -17,7 +17,7 @@ use tracing::instrument::{Instrument as _, WithSubscriber as _};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use unanimo_client::{Client, Decision, Operation};
-use unanimo_harness::InProcessCluster;
+use unanimo_harness::{Collector, InProcessCluster};
 use unanimo_messages::{BoxError, Consumer, Dialect, Event, Inbox, Message, Outbox, Relay, RelayOptions};
 use unanimo_participant::ParticipantOptions;
 use unanimo_postgres::{Postgres, Sql, Vote};
@@ -27,7 +27,6 @@ use unanimo_service_database::world::World;
 use super::broker::Broker;
 use super::consumers::quick;
 use super::transactions::serve;
-use crate::collector::Collector;
 
 const NODES: u16 = 3;
 

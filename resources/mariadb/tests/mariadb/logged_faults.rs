@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use unanimo_harness::Log;
+use unanimo_harness::mistakes::{self, SECRET};
 use unanimo_mariadb::MariaDbOptions;
 use unanimo_participant::ResourceManager;
 use unanimo_sql::Dialect;
 
-use crate::mistakes::{self, SECRET};
 use crate::support::{Script, TIMEOUT, World, no, take_lamp, transaction, yes};
 
 #[tokio::test]

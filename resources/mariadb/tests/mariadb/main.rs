@@ -20,9 +20,6 @@ mod interactive;
 mod journal;
 mod lockout;
 mod logged_faults;
-#[allow(dead_code, reason = "every user of the SQL layer shares this module")]
-#[path = "../../../sql/tests/sql/mistakes.rs"]
-mod mistakes;
 #[path = "../../../suite/per_database/mod.rs"]
 mod per_database;
 mod processes;

@@ -1,11 +1,11 @@
 //! Methods of a reservation that run their own commit, as stored procedures often do.
 
 use unanimo_harness::Log;
+use unanimo_harness::mistakes::{self, EFFECT, MOVES};
 use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 use unanimo_sql::Dialect;
 
-use crate::mistakes::{self, EFFECT, MOVES};
 use crate::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
 use crate::support::{EXPECT_ONE_ROW, Script, Scripts, World, no, transaction, yes};

@@ -1,10 +1,9 @@
 //! A service with a data folder that starts by mistake with the cluster and participant names of a running
 //! one.
 
-use unanimo_harness::{PostgresServer, fresh_folder};
+use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
-use crate::absent_standby::AbsentStandby;
 use crate::support::{World, connect, take_seat, transaction, yes};
 
 /// A private server with two schemas whose participants have one name.

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{interval, timeout};
 use unanimo_core::RequestHash;
-use unanimo_harness::{PostgresServer, fresh_folder};
+use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::{Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
-use crate::absent_standby::AbsentStandby;
 use crate::pooler::Pooler;
 use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};

@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
-use unanimo_harness::{PostgresServer, fresh_folder, retry_until_ok};
+use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceManager as _, StopReason};
 use unanimo_postgres::PostgresOptions;
 
-use crate::absent_standby::AbsentStandby;
 use crate::cluster::Shop;
 use crate::driver::Postgres;
 use crate::processes::{Process, submit, submit_bytes, wait_for_lock, wait_for_prepared};

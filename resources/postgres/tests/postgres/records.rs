@@ -7,12 +7,11 @@ use futures::FutureExt as _;
 use futures::future::{join, join_all, select_all};
 use tokio::time::Instant;
 use unanimo_core::RequestHash;
-use unanimo_harness::{PostgresServer, fresh_folder, retry_until_ok};
+use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
-use crate::absent_standby::AbsentStandby;
 use crate::driver::Postgres;
 use crate::support::{Plan, Plans, TIMEOUT, World, connect, journal_of, no, take_seat, transaction};
 use crate::unused_records::Service;

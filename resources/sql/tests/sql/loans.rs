@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock, Mutex};
 
 use mysql_async::prelude::Queryable as _;
+use unanimo_harness::mistakes::{EFFECT, Ending, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 use unanimo_harness::{
     MariaDbServer, PATIENCE, PgBouncerServer, PostgresServer, fresh_folder, retry_until_ok,
 };
@@ -11,8 +12,6 @@ use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{
     BoxError, Connection, Database, Dialect, MariaDbConnector, PostgresConnector, Row, Sql, Value,
 };
-
-use crate::mistakes::{EFFECT, Ending, MOVES, SECRET, endings, refused_rows, serve_tenant, set_up};
 
 /// The tests share both servers, which end with this process.
 static POSTGRES: LazyLock<Mutex<PostgresServer>> = LazyLock::new(|| {

@@ -3,4 +3,3 @@
 #![allow(clippy::unwrap_used, missing_docs)]
 
 mod loans;
-mod mistakes;

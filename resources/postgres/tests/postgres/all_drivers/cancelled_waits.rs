@@ -4,11 +4,10 @@
 
 use tokio::select;
 use unanimo_core::RequestHash;
-use unanimo_harness::{PostgresServer, fresh_folder};
+use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager, Settlement};
 
-use crate::absent_standby::AbsentStandby;
 use crate::reservations::take_lamp;
 use crate::suite::holds::{HOUR, id, try_hold};
 use crate::support::{Plan, Script, World, commit, take_seat, transaction, yes};

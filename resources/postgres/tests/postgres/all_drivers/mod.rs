@@ -5,8 +5,6 @@
 //! modules into their root with `use all_drivers::*`. Each program supplies a module `driver`, with its
 //! connection type and the tests' SQL in that driver's style.
 
-#[path = "../absent_standby.rs"]
-pub(crate) mod absent_standby;
 // Tests start in alphabetical order, so this folder and its slowest module are named to sort first.
 pub(crate) mod all_rules;
 pub(crate) mod cancelled_waits;

@@ -1,18 +1,14 @@
 //! Operations, and methods of a reservation, that try to run their own commit.
 
 use unanimo_core::RequestHash;
+use unanimo_harness::mistakes::{EFFECT, Ending, MOVES, endings};
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_postgres::Vote;
 use unanimo_sql::Dialect;
 
-use self::mistakes::{EFFECT, Ending, MOVES, endings};
 use crate::suite::holds::{HOUR, id, order};
 use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
-
-#[allow(dead_code, reason = "operations are scripts, which need only the statements")]
-#[path = "../../../../sql/tests/sql/mistakes.rs"]
-mod mistakes;
 
 const SELL: &str = "insert into sold values ('lamp')";
 const REFUSED: &str = "the service tried to commit its SQL transaction";

@@ -1,14 +1,18 @@
 //! What ordinary code does on a lent connection. The tests of the SQL layer, and of each of its users, run
 //! all of it.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this, and a panic fails them")]
+
 use unanimo_sql::{Connection, Dialect, Sql};
 
-pub(crate) const EFFECT: &str = "insert into moves values (1)";
-pub(crate) const MOVES: &str = "select count(*) from moves";
+/// A statement whose effect a test counts.
+pub const EFFECT: &str = "insert into moves values (1)";
+/// Counts the effects.
+pub const MOVES: &str = "select count(*) from moves";
 
 /// The table of the effects, and a tenant with a role and a table of the same name. Roles belong to the
 /// server, so its name is the database's.
-pub(crate) fn set_up(dialect: Dialect, database: &str) -> String {
+pub fn set_up(dialect: Dialect, database: &str) -> String {
     let columns = "(amount bigint check (amount > 0), mail varchar(40) unique)";
     let moves = format!("create table moves (amount bigint); create table cards {columns}");
     match dialect {
@@ -20,13 +24,15 @@ pub(crate) fn set_up(dialect: Dialect, database: &str) -> String {
 }
 
 /// Code that ends its transaction after an [`EFFECT`], ignores all errors, and reports success.
-pub(crate) struct Ending {
-    pub(crate) statements: &'static [&'static str],
+pub struct Ending {
+    /// What the code sends after the effect.
+    pub statements: &'static [&'static str],
     /// Whether the server commits that first effect, which only MariaDB and MySQL do.
-    pub(crate) commits: bool,
+    pub commits: bool,
 }
 
-pub(crate) fn endings(dialect: Dialect) -> Vec<Ending> {
+/// The ways to end a transaction on this database.
+pub fn endings(dialect: Dialect) -> Vec<Ending> {
     let is_mariadb = dialect == Dialect::MariaDb;
     let last: &[&str] = match dialect {
         Dialect::Postgres => &["select 1 / 0", EFFECT],
@@ -51,7 +57,8 @@ pub(crate) fn endings(dialect: Dialect) -> Vec<Ending> {
 }
 
 impl Ending {
-    pub(crate) async fn run(&self, sql: &mut impl Sql) {
+    /// Runs the effect, and then the statements.
+    pub async fn run(&self, sql: &mut impl Sql) {
         sql.execute(EFFECT, &[]).await.unwrap();
         for statement in self.statements {
             let _ = sql.execute(statement, &[]).await;
@@ -60,7 +67,7 @@ impl Ending {
 }
 
 /// Describes the session, stores an [`EFFECT`], and then switches the session to a tenant.
-pub(crate) async fn serve_tenant(sql: &mut impl Connection, database: &str) -> String {
+pub async fn serve_tenant(sql: &mut impl Connection, database: &str) -> String {
     let (describe, switch): (_, &[&str]) = match sql.dialect() {
         Dialect::Postgres => (
             "select concat_ws(' ', current_user, current_setting('search_path'), nullif(current_setting('app.tenant', true), ''), \
@@ -94,7 +101,7 @@ pub(crate) async fn serve_tenant(sql: &mut impl Connection, database: &str) -> S
 }
 
 /// Statements whose errors quote [`SECRET`], each with what the error may name instead.
-pub(crate) fn refused_rows(dialect: Dialect) -> [(&'static str, &'static str); 3] {
+pub fn refused_rows(dialect: Dialect) -> [(&'static str, &'static str); 3] {
     [
         ("insert into cards values (-1, 'secret@example.org')", "cards"),
         (
@@ -112,4 +119,5 @@ pub(crate) fn refused_rows(dialect: Dialect) -> [(&'static str, &'static str); 3
     ]
 }
 
-pub(crate) const SECRET: &str = "secret@";
+/// A user's value, which no log may show.
+pub const SECRET: &str = "secret@";

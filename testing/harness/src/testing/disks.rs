@@ -3,7 +3,7 @@
 //! Both faults need root, and failing system calls also need `strace`. The tests fail if either is missing: a
 //! skip proves nothing.
 
-#![allow(dead_code, reason = "each test file uses only some of these helpers")]
+#![allow(clippy::unwrap_used, reason = "only tests call this, and a panic fails them")]
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -13,12 +13,13 @@ use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 
 /// An in-memory file system of a few MiB. It is unmounted on drop, even if the test fails.
-pub(crate) struct SmallDisk {
+pub struct SmallDisk {
     folder: TempDir,
 }
 
 impl SmallDisk {
-    pub(crate) fn of_mib(size: usize) -> Self {
+    /// Mounts a disk of this size.
+    pub fn of_mib(size: usize) -> Self {
         let folder = TempDir::new().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", &format!("size={size}m"), "unanimo-test"])
@@ -33,7 +34,8 @@ impl SmallDisk {
         Self { folder }
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// The folder where the disk is mounted.
+    pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
@@ -42,7 +44,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk to the last byte.
-    pub(crate) fn fill(&self) {
+    pub fn fill(&self) {
         let mut file = File::create(self.filler()).unwrap();
         let mut block = vec![0; 1 << 20];
         while !block.is_empty() {
@@ -57,7 +59,7 @@ impl SmallDisk {
     }
 
     /// Changes the size of the disk, so that about this share of it is free.
-    pub(crate) fn leave_free(&self, percent: u64) {
+    pub fn leave_free(&self, percent: u64) {
         let used = Command::new("df")
             .args(["--output=used", "--block-size=1K"])
             .arg(self.path())
@@ -81,7 +83,7 @@ impl SmallDisk {
     }
 
     /// Frees the space that `fill` has taken.
-    pub(crate) fn free(&self) {
+    pub fn free(&self) {
         fs::remove_file(self.filler()).unwrap();
     }
 }
@@ -94,14 +96,14 @@ impl Drop for SmallDisk {
 }
 
 /// Injects errors into the system calls of one process, by `strace`.
-pub(crate) struct FailingCalls {
+pub struct FailingCalls {
     strace: Child,
     log: PathBuf,
 }
 
 impl FailingCalls {
     /// Makes these system calls of the process fail with an input/output error and without effect.
-    pub(crate) fn of(process: u32, calls: &str, log: PathBuf) -> Self {
+    pub fn of(process: u32, calls: &str, log: PathBuf) -> Self {
         let mut strace = Command::new("strace")
             .args(["-f", "-y", "-e", &format!("trace={calls}")])
             .args(["-e", &format!("inject={calls}:error=EIO")])
@@ -124,7 +126,7 @@ impl FailingCalls {
     }
 
     /// The file of each failed call. Waits for the process to exit.
-    pub(crate) fn failed_files(mut self) -> Vec<String> {
+    pub fn failed_files(mut self) -> Vec<String> {
         // strace exits with the traced process.
         self.strace.wait().unwrap();
         let log = fs::read_to_string(&self.log).unwrap();

@@ -1,5 +1,7 @@
 //! A collector of spans, which serves OTLP over gRPC.
 
+#![allow(clippy::unwrap_used, reason = "only tests call this, and a panic fails them")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
@@ -19,14 +21,14 @@ use tonic::{Request, Response, Status};
 
 /// Stores the spans that it receives. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Collector {
+pub struct Collector {
     /// Each span with the name of its service.
     spans: Arc<Mutex<Vec<(String, Span)>>>,
 }
 
 impl Collector {
     /// Starts a collector that serves until the runtime ends. Returns the collector and its endpoint.
-    pub(crate) async fn start() -> (Self, String) {
+    pub async fn start() -> (Self, String) {
         let collector = Self::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -37,7 +39,7 @@ impl Collector {
 
     /// The path from the root to each span of a trace. Each step has the service, the span name, and the
     /// participant if there is one: `shop:order > shop:Participant/Prepare(stock)`.
-    pub(crate) fn span_paths(&self, trace: u128) -> BTreeSet<String> {
+    pub fn span_paths(&self, trace: u128) -> BTreeSet<String> {
         let spans = self.spans.lock().unwrap();
         let of_trace = spans
             .iter()
@@ -61,7 +63,7 @@ impl Collector {
     }
 
     /// The ids of all received traces.
-    pub(crate) fn traces(&self) -> BTreeSet<u128> {
+    pub fn traces(&self) -> BTreeSet<u128> {
         let spans = self.spans.lock().unwrap();
         let ids = spans
             .iter()

@@ -1,16 +1,19 @@
 //! A synchronous standby that never answers, so that commits wait until they are cancelled.
 
-use std::pin::pin;
-use std::time::Duration;
+#![allow(clippy::unwrap_used, reason = "only tests call this, and a panic fails them")]
 
-use tokio::time::{sleep, timeout};
+use std::pin::pin;
+
 use tokio_postgres::{Client, NoTls, connect};
 
-pub(crate) struct AbsentStandby(Client);
+use crate::wait_until;
+
+/// Makes the commits of a PostgreSQL server wait for a standby that does not exist.
+pub struct AbsentStandby(Client);
 
 impl AbsentStandby {
     /// Returns once the server's commits wait for the standby.
-    pub(crate) async fn require(url: &str) -> Self {
+    pub async fn require(url: &str) -> Self {
         let (standby, probe) = (Self(open(url).await), open(url).await);
         standby.set_names("absent").await;
         // The setting takes effect asynchronously, so the probe commits until it blocks.
@@ -26,7 +29,7 @@ impl AbsentStandby {
     }
 
     /// Runs a call, and cancels each of its waits for the standby.
-    pub(crate) async fn cancel_waits<T>(&self, call: impl Future<Output = T>) -> T {
+    pub async fn cancel_waits<T>(&self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         let result = loop {
             tokio::select! {
@@ -40,7 +43,7 @@ impl AbsentStandby {
     }
 
     /// Lets commits proceed without the standby.
-    pub(crate) async fn remove(self) {
+    pub async fn remove(self) {
         self.set_names("").await;
     }
 
@@ -54,13 +57,10 @@ impl AbsentStandby {
     /// Evaluates an expression for the waiting sessions, once there is one.
     async fn select_waiting(&self, expression: &str) {
         let query = format!("select {expression} from pg_stat_activity where wait_event = 'SyncRep'");
-        let polling = async {
-            while self.0.execute(&query, &[]).await.unwrap() == 0 {
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        let found = timeout(Duration::from_secs(60), polling).await;
-        found.expect("no commit waits for the standby");
+        wait_until("a commit waits for the standby", async || {
+            self.0.execute(&query, &[]).await.unwrap() > 0
+        })
+        .await;
     }
 }
 
