@@ -123,6 +123,7 @@ impl Driver {
             slot,
         };
         let mut freshness = Freshness::Applied;
+        let mut has_met_other_request = false;
         loop {
             let term = self.shared.leader.term()?;
             match coordinator::commit(&*self.shared, &request, freshness)? {
@@ -148,7 +149,12 @@ impl Driver {
             // Another request was active under the id. If it was decided, the next iteration reads the
             // decision from the table. Otherwise the caller retries.
             match result {
-                Ok(_) | Err(DriverError::Mismatch { .. }) => {}
+                // The table lacks the decision of an active transaction. Its answer is ready at once, so
+                // further iterations would never yield the thread.
+                Ok(_) | Err(DriverError::Mismatch { .. }) if has_met_other_request => {
+                    return Err(DriverError::Unknown);
+                }
+                Ok(_) | Err(DriverError::Mismatch { .. }) => has_met_other_request = true,
                 Err(error) => return Err(error),
             }
         }
