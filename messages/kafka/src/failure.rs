@@ -43,6 +43,9 @@ pub(crate) fn topic_failure(code: Code, topic: &str) -> Failure {
             "Kafka denies access to the consumer group of {topic}: run kafka-acls.sh --add --allow-principal User:NAME --operation Read \
              --group GROUP"
         )),
+        Code::UnsupportedFeature | Code::UnsupportedVersion => Failure::Unavailable(format!(
+            "the brokers are too old for a request for the topic {topic} ({code}): upgrade Kafka"
+        )),
         Code::InvalidSessionTimeout => Failure::Refused(
             "the option `redeliver_after` is outside the range that the brokers accept: 6 s to 30 min, unless \
              group.min.session.timeout.ms and group.max.session.timeout.ms set other limits"
@@ -57,6 +60,19 @@ pub(crate) fn topic_failure(code: Code, topic: &str) -> Failure {
                 "a Kafka request for the topic {topic} failed ({cause}): check the brokers, their disks, and the in-sync replicas of the \
                  topic"
             ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_the_brokers_lack_asks_for_an_upgrade() {
+        for code in [Code::UnsupportedFeature, Code::UnsupportedVersion] {
+            let failure = topic_failure(code, "orders").to_string();
+            assert!(failure.contains("upgrade Kafka"), "{failure}");
         }
     }
 }

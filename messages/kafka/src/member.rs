@@ -27,7 +27,7 @@ use crate::native::{self, Description};
 use crate::offsets::{Offsets, Subscription};
 use crate::progress::{KafkaReceipt, Position, Progress};
 use crate::record;
-use crate::topic::check_name;
+use crate::topic::{check_id, check_name};
 
 /// Interval at which a member checks that the brokers answer, and that its topic is unchanged.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -148,6 +148,9 @@ pub(crate) async fn follow(
     let checking = async {
         let topic = describe(&consumer, subscription).await?;
         consumer.health.recover();
+        if subscription.store.is_some() {
+            check_id(&subscription.topic, topic.id)?;
+        }
         let offsets = Offsets {
             subscription,
             consumer: &consumer,

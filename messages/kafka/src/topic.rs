@@ -25,6 +25,19 @@ pub(crate) fn check_name(topic: &str) -> Result<(), Failure> {
     )))
 }
 
+/// Refuses to store offsets for a topic without an id. Brokers report ids from Kafka 2.8 on, and do not
+/// report their version.
+pub(crate) fn check_id(topic: &str, id: u128) -> Result<(), Failure> {
+    if id != 0 {
+        return Ok(());
+    }
+    let problem = format!(
+        "the brokers report no id for the Kafka topic {topic}, so its stored offsets would skip messages of a recreated topic. Use \
+         Kafka 2.8 or later, also as inter.broker.protocol.version, or subscribe with KafkaSubscriber::new"
+    );
+    refuse_setting("topic_id", &problem)
+}
+
 /// Refuses a topic that can lose a confirmed message. Names all such settings at once. `settings` is the
 /// broker's answer.
 pub(crate) fn check_settings(
@@ -100,6 +113,13 @@ fn unsafe_settings(replicas: usize, settings: &HashMap<String, String>) -> impl 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stored_offsets_need_a_topic_id() {
+        assert!(check_id("orders", 7).is_ok());
+        let refusal = check_id("orders", 0).err().map(|failure| failure.to_string());
+        assert!(refusal.is_some_and(|text| text.contains("topic_id") && text.contains("Kafka 2.8")));
+    }
 
     #[test]
     fn topic_names_follow_the_rules_of_kafka() {

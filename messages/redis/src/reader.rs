@@ -145,10 +145,13 @@ impl Reader {
 async fn find_group(connection: &Connection, source: &Source, has_subscribed: bool) -> Result<(), Failure> {
     let (topic, name) = (&source.topic, &source.name);
     let fail = |error: RedisError| failure(&error, topic);
-    match connection.run(redis::cmd("XPENDING").arg(topic).arg(name)).await {
+    // `IDLE` tests for Redis 6.2, whose commands the scripts need. The user may not be allowed to run `INFO`.
+    let mut probe = redis::cmd("XPENDING");
+    probe.arg(topic).arg(name).arg(&["IDLE", "0", "-", "+", "1"]);
+    match connection.run(&probe).await {
         Ok(_) => return Ok(()),
         Err(error) if error.code() == Some("NOGROUP") => {}
-        Err(error) => return Err(fail(error)),
+        Err(error) => return Err(probe_failure(&error, topic)),
     }
     let length = connection
         .run(redis::cmd("XLEN").arg(topic))
@@ -165,6 +168,15 @@ async fn find_group(connection: &Connection, source: &Source, has_subscribed: bo
     match connection.run(command.arg("MKSTREAM")).await {
         Err(error) if error.code() != Some("BUSYGROUP") => Err(fail(error)),
         _ => Ok(()),
+    }
+}
+
+fn probe_failure(error: &RedisError, topic: &str) -> Failure {
+    match error.code() {
+        Some("ERR") if error.to_string().contains("syntax error") => {
+            Failure::Unavailable("this Redis is too old for subscribers, because it lacks XPENDING with IDLE: use Redis 6.2 or later".to_owned())
+        }
+        _ => failure(error, topic),
     }
 }
 
@@ -188,6 +200,21 @@ async fn extend_deadlines(source: &Source) {
         };
         if let Err(error) = extended {
             tracing::debug!(topic = source.topic, %error, "cannot reset the idle time of pending messages");
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_server_that_cannot_parse_the_probe_is_too_old() {
+        for (reply, is_too_old) in [("-ERR syntax error\r\n", true), ("-LOADING wait\r\n", false)] {
+            let error = redis::parse_redis_value(reply.as_bytes()).and_then(Value::extract_error);
+            let failure = probe_failure(&error.unwrap_err(), "orders").to_string();
+            assert_eq!(failure.contains("use Redis 6.2"), is_too_old, "{failure}");
         }
     }
 }

@@ -21,6 +21,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum duration of a blocking read.
 pub(crate) const BLOCK: Duration = Duration::from_secs(1);
 
+/// The remedy for a URL that leads to a Sentinel.
+pub(crate) const NO_SENTINEL: &str = "Put the primary's address into the URL, and not that of a Sentinel";
+
 /// A connection, which pipelines the commands of many callers.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
@@ -190,6 +193,10 @@ pub(crate) fn failure(error: &RedisError, topic: &str) -> Failure {
         Some("MOVED" | "ASK" | "CLUSTERDOWN") => Failure::Unavailable(
             "this Redis is a node of a cluster, which is not supported: use a standalone server".to_owned(),
         ),
+        // The error is not shown, because it quotes the command's arguments.
+        Some("ERR") if error.to_string().contains("unknown command") => Failure::Unavailable(format!(
+            "this server lacks a command for streams: use Redis 6.2 or later, without renamed commands. {NO_SENTINEL}"
+        )),
         _ => Failure::Unavailable(format!("a Redis command failed: {error}")),
     }
 }

@@ -4,7 +4,7 @@ use redis::{Cmd, Value};
 use unanimo_messages::broker::{Failure, refuse_settings};
 
 use crate::entry::{array, text};
-use crate::session::Connection;
+use crate::session::{Connection, NO_SENTINEL};
 
 /// What a setting has to be.
 struct Rule {
@@ -51,6 +51,13 @@ pub(crate) async fn check(connection: &Connection) -> Result<(), Failure> {
     }
     // Read last, so that it shows the rewrite that a corrected `appendonly` has begun.
     let info = info(connection).await?;
+    // A Sentinel has none of these settings, so their remedies would mislead.
+    if field(&info, "redis_mode") == Some("sentinel") {
+        let server = &connection.server;
+        return Err(Failure::Unavailable(format!(
+            "redis_mode is sentinel at {server}. {NO_SENTINEL}"
+        )));
+    }
     let mut problems = Vec::new();
     for (rule, value) in RULES.iter().zip(values) {
         let Rule { name, safe, loss, .. } = rule;

@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::pin::pin;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use redis::from_redis_value;
@@ -10,7 +11,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use unanimo_broker_suite::outcomes::{assert_failure, publish, publish_until, refusal, subscription_refusal};
 use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
-use unanimo_harness::{RedisServer, fresh_folder};
+use unanimo_harness::{PortBlock, RedisServer, fresh_folder, retry_until_ok};
 use unanimo_messages::{Message, Publisher as _};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher, RedisSubscriber, Start};
 
@@ -127,6 +128,49 @@ async fn a_publisher_reconnects_when_its_server_becomes_a_replica() {
         new_id().await > before + 1,
         "the publisher has not connected again"
     );
+}
+
+/// Kills its process when the test ends.
+struct Sentinel(Child);
+
+impl Drop for Sentinel {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[tokio::test]
+async fn a_sentinel_is_refused() {
+    let ports = PortBlock::claim().unwrap();
+    // A Sentinel does not start without a file for its state.
+    let file = SERVER.folder().join("sentinel.conf");
+    std::fs::write(&file, format!("bind 127.0.0.1\nport {}\n", ports.port(0))).unwrap();
+    let mut command = Command::new("redis-server");
+    command.arg(&file).arg("--sentinel").stdout(Stdio::null());
+    let _sentinel = Sentinel(command.spawn().unwrap());
+    let url = format!("redis://{}", ports.address(0));
+    retry_until_ok("the Sentinel", async || {
+        redis::Client::open(&*url)?.get_connection().map(drop)
+    })
+    .await;
+    let publisher = RedisPublisher::new(options(&url));
+    let refused = refusal(&publisher, &message("orders", "a", 1)).await;
+    assert_failure(refused, (false, "redis_mode is sentinel"));
+    let refused = refused_subscription(options(&url), "orders").await;
+    assert_failure(refused, (false, "not that of a Sentinel"));
+}
+
+#[tokio::test]
+async fn a_cluster_node_without_the_slot_of_the_topic_is_refused() {
+    let mut server = RedisServer::start(&fresh_folder(), &[]).unwrap();
+    let bus = server.tls_port().to_string();
+    server.set(&[("cluster-enabled", "yes"), ("cluster-port", &bus)]);
+    server.restart().unwrap();
+    let publisher = RedisPublisher::new(options(&server.url()));
+    let refused = refusal(&publisher, &message("orders", "a", 1)).await;
+    assert_failure(refused, (false, "use a standalone server"));
+    let refused = refused_subscription(options(&server.url()), "orders").await;
+    assert_failure(refused, (false, "use a standalone server"));
 }
 
 #[tokio::test]
