@@ -29,6 +29,7 @@ use unanimo_core::error_chain;
 use unanimo_core::participant::Backoff;
 use unanimo_messages::{BoxError, Database};
 use unanimo_sql::loan::{Loan, LoanError, is_refused_data};
+use unanimo_sql::unfit_value::exceeds_packet_limit;
 
 use crate::cipher::CipherError;
 use crate::identity::{Caller, CallerKey, Identity};
@@ -286,6 +287,11 @@ impl<D: Database> RequestHandler<D> {
         let Err(error) = self.store.commit(loan, identity, &stored).await else {
             return Ok((response, Some(stored)));
         };
+        if exceeds_packet_limit(&*error) {
+            self.log
+                .report_fault("request rolled back: cannot store its response", &error);
+            return Err(Refusal::UnstorableResponse);
+        }
         let other = self.find_response(identity, &error).await?;
         Ok((other.replay(identity)?, Some(other)))
     }

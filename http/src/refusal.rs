@@ -55,6 +55,10 @@ pub(crate) enum Refusal {
         "the response exceeds {limit} bytes, so the request was rolled back: a retry would fail in the same way"
     )]
     LongResponse { limit: usize },
+    #[error(
+        "the response is too large for the service's database, so the request was rolled back: a retry would fail in the same way"
+    )]
+    UnstorableResponse,
 }
 
 /// The content of an error (RFC 9457).
@@ -93,7 +97,7 @@ impl Refusal {
             }
             Self::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "The request has failed"),
             Self::LostResponse => (StatusCode::INTERNAL_SERVER_ERROR, "The response is lost"),
-            Self::LongResponse { .. } => (
+            Self::LongResponse { .. } | Self::UnstorableResponse => (
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "The response is too large to be repeated",
             ),

@@ -8,11 +8,12 @@ use futures::stream;
 use http::Request;
 use http::header::RETRY_AFTER;
 use tokio::time::timeout;
+use unanimo_harness::{Flavor, MariaDbServer};
 use unanimo_http::{Dialect, IdempotencyOptions};
-use unanimo_service_database::servers::TIMEOUT;
+use unanimo_service_database::servers::{TIMEOUT, folder};
 use unanimo_service_database::world::World;
 
-use crate::shop::{Shop, long_timeouts, order, send};
+use crate::shop::{FLOOD, Shop, long_timeouts, order, send};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_whose_content_never_arrives_is_refused() {
@@ -62,4 +63,30 @@ async fn excess_requests_are_refused_until_capacity_is_free() {
         }
         assert_eq!(shop.orders().await, [4, 4]);
     }
+}
+
+/// Starts MariaDB even if the server under test is MySQL, which lacks these modes.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unusual_mariadb_fails_only_for_a_response_beyond_its_packet_limit() {
+    let settings = [
+        ("sql-mode", "oracle,empty_string_is_null,strict_trans_tables"),
+        ("max-allowed-packet", &FLOOD.to_string()),
+    ];
+    let server = MariaDbServer::start_as(Flavor::MariaDb, &folder("unusual"), &settings).unwrap();
+    let shop = Shop::new(World::at(server.url("main"), Dialect::MariaDb).await).await;
+    let process = shop.start(long_timeouts());
+    let refused = send(&process, order(1, "flood")).await;
+    let content = String::from_utf8_lossy(&refused.content);
+    assert!(
+        refused.status == 500 && content.contains("too large"),
+        "{refused:?}"
+    );
+
+    let first = send(&process, order(2, "once")).await;
+    let repeated = send(&shop.start(long_timeouts()), order(2, "once")).await;
+    assert_eq!((first.status, repeated.status), (201, 201));
+    assert_eq!(repeated.content, first.content);
+    assert_eq!(shop.orders().await, [1, 1]);
+    let layer = shop.layer(IdempotencyOptions::default());
+    assert_eq!(layer.clean_up().await.unwrap(), 0);
 }

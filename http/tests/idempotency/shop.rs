@@ -23,6 +23,9 @@ use unanimo_service_database::session::{Service, Session};
 use unanimo_service_database::world::World;
 use uuid::Uuid;
 
+/// The size of the response with the plan `flood`.
+pub(crate) const FLOOD: usize = 100_000;
+
 /// The service, with its database. Each of its routers simulates a process.
 pub(crate) struct Shop {
     pub(crate) world: World,
@@ -145,6 +148,7 @@ async fn place(
         "autocommit" => sql.run("set autocommit = 1").await.unwrap(),
         "refuse" => return (StatusCode::CONFLICT, "sold out").into_response(),
         "grow" => return "x".repeat(5000).into_response(),
+        "flood" => return vec![0_u8; FLOOD].into_response(),
         "convert" => sql
             .run("set collation_connection = latin1_swedish_ci")
             .await

@@ -434,8 +434,8 @@ impl<D: Database> Work<D> {
         let consumer = self.inbox.consumer();
         tracing::warn!(
             %consumer, message = %id, %topic, %error,
-            "cannot store a message in the dead-letter table; retrying, and its key is blocked: check the privileges on the tables \
-             (consumer_tables), and on MariaDB max_allowed_packet"
+            "cannot store a message in the dead-letter table; retrying, and its key is blocked: apply the remedy in the error, or \
+             check the privileges on the tables (consumer_tables)"
         );
     }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Mutex;
+use unanimo_sql::unfit_value::is_untranslatable;
 use unanimo_sql::{
     BoxError, Connection, Database, DatabasePool, Row, Schema, Sql as _, Statement, Value,
     begin_read_committed, with_default_timeout,
@@ -138,7 +139,11 @@ impl<D: Database> Queue<D> {
         }
         let ordering_key = dead_letter_ordering_key(delivered);
         let key = [Value::Text(&self.consumer), Value::Text(&ordering_key)];
-        Ok(!self.pool.query_directly(&tables::FIND, &key).await?.is_empty())
+        match self.pool.query_directly(&tables::FIND, &key).await {
+            // The table cannot have a key that the database's encoding cannot express.
+            Err(error) if is_untranslatable(&*error) => Ok(false),
+            found => Ok(!found?.is_empty()),
+        }
     }
 
     /// Queues a message if its key is blocked. Returns false if the key is free.
@@ -185,6 +190,21 @@ impl<D: Database> Queue<D> {
         delivered: &MessageResult,
         reason: &Reason<'_>,
     ) -> Result<(), BoxError> {
+        let error = excerpt(reason.error);
+        match self.store_with_error(delivered, reason, &error).await {
+            Err(refusal) if is_untranslatable(&*refusal) => {
+                self.store_with_error(delivered, reason, &escape(&error)).await
+            }
+            stored => stored,
+        }
+    }
+
+    async fn store_with_error(
+        &self,
+        delivered: &MessageResult,
+        reason: &Reason<'_>,
+        error: &str,
+    ) -> Result<(), BoxError> {
         with_default_timeout(async {
             let ordering_key = dead_letter_ordering_key(delivered);
             let (consumer, key_value) = (Value::Text(&self.consumer), Value::Text(&ordering_key));
@@ -196,12 +216,11 @@ impl<D: Database> Queue<D> {
                 .query(tables::LOCK.text(dialect), &[consumer, key_value])
                 .await?;
             if blocked.is_empty() {
-                let error = excerpt(reason.error);
                 let values = [
                     consumer,
                     key_value,
                     Value::Integer(reason.attempts.into()),
-                    Value::Text(&error),
+                    Value::Text(error),
                     Value::Integer(micros_after(Duration::ZERO)),
                     Value::Integer(reason.due()),
                 ];
@@ -375,10 +394,24 @@ impl<D: Database> Queue<D> {
     /// Releases a claimed key after a failed attempt.
     pub(crate) async fn postpone(&self, claim: &Claim, reason: &Reason<'_>) -> Result<(), BoxError> {
         let error = excerpt(reason.error);
+        match self.postpone_with_error(claim, reason, &error).await {
+            Err(refusal) if is_untranslatable(&*refusal) => {
+                self.postpone_with_error(claim, reason, &escape(&error)).await
+            }
+            stored => stored,
+        }
+    }
+
+    async fn postpone_with_error(
+        &self,
+        claim: &Claim,
+        reason: &Reason<'_>,
+        error: &str,
+    ) -> Result<(), BoxError> {
         let values = [
             Value::Integer(reason.due()),
             Value::Integer(reason.attempts.into()),
-            Value::Text(&error),
+            Value::Text(error),
             Value::Text(&self.consumer),
             Value::Text(&claim.ordering_key),
             Value::Integer(claim.due),
@@ -419,6 +452,15 @@ pub(super) async fn remove(
     }
     sql.commit().await?;
     Ok((!is_free).then_some(next))
+}
+
+/// An error in ASCII, for a database whose encoding lacks one of its characters.
+fn escape(error: &str) -> String {
+    let escape = |character: char| match character.is_ascii() {
+        true => character.to_string(),
+        false => character.escape_unicode().to_string(),
+    };
+    error.chars().map(escape).collect()
 }
 
 /// The current time plus this duration.

@@ -90,6 +90,10 @@ impl MariaDbDatabase {
         })
     }
 
+    pub(super) async fn prepare_tables(&self) -> Result<(), BoxError> {
+        self.connect().await?.prepare_tables().await
+    }
+
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {
         let mut outbox = MariaDbOutbox::new(self.connector.connect().await?, self.source.clone());
         // Resets server settings that would break the relay: `sql_safe_updates` refuses deletes that use a

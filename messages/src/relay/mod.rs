@@ -77,7 +77,8 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Connects to the database, and begins to send.
+    /// Connects to the database, creates or migrates the outbox's tables, and begins to send. If the tables
+    /// cannot be created or used, the relay starts nevertheless, logs the remedy, and retries.
     ///
     /// # Errors
     ///
@@ -106,11 +107,13 @@ impl Relay {
                 #[cfg(feature = "mariadb")]
                 true => {
                     let database = mariadb::MariaDbDatabase::new(&options).await?;
+                    leave_to_session(database.prepare_tables().await);
                     Ok(Self::run(database, publisher, options.in_flight))
                 }
                 #[cfg(feature = "postgres")]
                 false => {
                     let database = postgres::PostgresDatabase::new(&options).await?;
+                    leave_to_session(database.prepare_tables().await);
                     Ok(Self::run(database, publisher, options.in_flight))
                 }
                 #[cfg(not(all(feature = "mariadb", feature = "postgres")))]
@@ -143,6 +146,17 @@ impl Relay {
             stop,
             task: Some(task),
         }
+    }
+}
+
+/// The start prepares the tables, so that the service can send as soon as it returns. Each session does so,
+/// too, and reports a failure that persists.
+fn leave_to_session(prepared: Result<(), BoxError>) {
+    if let Err(error) = prepared {
+        tracing::debug!(
+            error = error_chain(&*error),
+            "outbox tables not ready at the relay's start"
+        );
     }
 }
 

@@ -197,6 +197,10 @@ impl PostgresDatabase {
         })
     }
 
+    pub(super) async fn prepare_tables(&self) -> Result<(), BoxError> {
+        prepare_tables(&self.connect().await?.sql).await
+    }
+
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
         let sql = with_timeout(TIMEOUT, self.connector.connect()).await?;
         // A failover may have led to another server.
@@ -213,9 +217,21 @@ impl PostgresDatabase {
     }
 }
 
-/// Refuses a server that could lose the commit of a message that the relay has sent.
+/// Refuses a server that is too old, or could lose the commit of a message that the relay has sent.
 async fn check_server(sql: &Sql) -> Result<(), BoxError> {
-    ServerCheck::default().run(&mut sql.client()).await
+    ServerCheck::with_version_for(&OUTBOX)
+        .run(&mut sql.client())
+        .await
+}
+
+/// Migrates and checks the tables of the outbox.
+async fn prepare_tables(sql: &Sql) -> Result<(), BoxError> {
+    with_timeout(
+        TIMEOUT,
+        refuse_unfinished_copy(&mut sql.client(), "unanimo_outbox"),
+    )
+    .await?;
+    with_timeout(TIMEOUT, prepare(&mut sql.client(), &[&OUTBOX], &[])).await
 }
 
 impl Maintenance for PostgresDatabase {
@@ -295,12 +311,7 @@ impl OutboxDatabase for PostgresDatabase {
         outbox
             .query(LIMIT_IDLE_SESSION, &[&idle_timeout.as_millis().to_string()])
             .await?;
-        with_timeout(
-            TIMEOUT,
-            refuse_unfinished_copy(&mut outbox.sql.client(), "unanimo_outbox"),
-        )
-        .await?;
-        with_timeout(TIMEOUT, prepare(&mut outbox.sql.client(), &[&OUTBOX], &[])).await?;
+        prepare_tables(&outbox.sql).await?;
         let mut is_standby = false;
         let table = loop {
             if let Some(table) = outbox.value::<Option<u32>>(LOCK).await? {

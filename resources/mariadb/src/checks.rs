@@ -6,20 +6,14 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 use tokio::time::timeout;
-use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{MARIADB_SETTINGS, MARIADB_TABLES, refuse};
 use unanimo_sql::mariadb::server_error::ServerError;
 use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, Schema, account, prepare};
+use unanimo_sql::{Dialect, OldestVersions, WrongSetting};
 
 use crate::branch::table::IS_READ_ONLY;
 use crate::connections::failure::{XA_DENIED, code};
 use crate::flavor::Flavor;
-
-/// Minimum version. Earlier versions lose prepared XA branches with their connection, or are untested.
-const MARIADB: (u32, u32) = (10, 6);
-/// Minimum version. Before 8.0.30 a crash could leave XA branches and the binary log at odds, and 8.0 is
-/// untested.
-const MYSQL: (u32, u32) = (8, 4);
 
 /// The user lacks a global privilege.
 const DENIED: u16 = 1227;
@@ -59,21 +53,11 @@ pub(crate) async fn check(
     let mut wrong = refuse(unsafe_rows)
         .err()
         .map_or_else(Vec::new, |refused| refused.0);
+    wrong.extend(OldestVersions::PARTICIPANT.judge(Dialect::MariaDb, &version));
     let mut add = |name, value: String, remedy: &str| {
         let remedy = remedy.to_owned();
         wrong.push(WrongSetting { name, value, remedy });
     };
-    let minimum = match flavor {
-        Flavor::MariaDb => MARIADB,
-        Flavor::MySql => MYSQL,
-    };
-    if parse_version(&version) < minimum {
-        add(
-            "version",
-            version,
-            "use MariaDB 10.6 or later, or MySQL 8.4 or later",
-        );
-    }
     if logs_statements {
         let remedy = "InnoDB refuses changes at the isolation level read committed. Run `set global binlog_format = mixed`, and set it \
                       in the server's configuration";
@@ -143,14 +127,6 @@ pub(crate) async fn check_xa(connection: &mut Conn, flavor: Flavor) -> Result<()
     }
 }
 
-/// The first two numbers of a version.
-fn parse_version(version: &str) -> (u32, u32) {
-    // Some servers add this prefix to their version, for compatibility with old replicas.
-    let version = version.strip_prefix("5.5.5-").unwrap_or(version);
-    let mut numbers = version.split(['.', '-']).map(|part| part.parse().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
-}
-
 /// Warns if the server replicates from another server. This is not an error, because a primary may also be a
 /// replica: for other databases, or in bidirectional replication.
 async fn warn_of_replication(connection: &mut Conn, flavor: Flavor) -> Result<(), ServerError> {
@@ -201,22 +177,4 @@ pub(crate) async fn warn_of_connection_limits(
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_are_parsed() {
-        for (version, expected) in [
-            ("10.11.19-MariaDB-0+deb12u1", (10, 11)),
-            ("5.5.5-10.6.4-MariaDB", (10, 6)),
-            ("11.4-MariaDB", (11, 4)),
-            ("8.4.2", (8, 4)),
-            ("unknown", (0, 0)),
-        ] {
-            assert_eq!(parse_version(version), expected, "{version}");
-        }
-    }
 }

@@ -4,6 +4,8 @@
 //! response each promise that a commit stays. What a session can override, such as PostgreSQL's
 //! `synchronous_commit`, is overridden instead. A service that accepts the loss, as on a test server, names
 //! the setting or the table in the environment variable [`ACCEPT`].
+//!
+//! A server that is too old for the library's statements is refused, too, and cannot be accepted.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,6 +13,7 @@ use thiserror::Error;
 
 use crate::schema::{Catalog, Schema, check_existing};
 use crate::sql::{BoxError, Dialect};
+use crate::version::OldestVersions;
 use crate::wrong_setting::{WrongSetting, join_settings};
 
 /// The environment variable with the settings and tables that the check lets pass, separated by commas.
@@ -28,7 +31,12 @@ pub const MARIADB_SETTINGS: &str = "select 'innodb_flush_log_at_trx_commit', con
 pub const MARIADB_TABLES: &str = "select table_name, engine from information_schema.tables where table_schema = database() \
      and table_type in ('BASE TABLE', 'SYSTEM VERSIONED') and engine <> 'InnoDB' order by table_name";
 
-/// The settings that the queries above return, each with its consequence and its remedy.
+const POSTGRES_VERSION: &str = "select current_setting('server_version')";
+
+/// A proxy may answer a plain `select version()` itself.
+const MARIADB_VERSION: &str = "select concat(version())";
+
+/// The settings that the queries of unsafe settings return, each with its consequence and its remedy.
 const REMEDIES: [(&str, &str); 3] = [
     (
         "fsync",
@@ -51,10 +59,13 @@ const REMEDIES: [(&str, &str); 3] = [
 pub struct UnsafeServer(pub Vec<WrongSetting>);
 
 /// The check of the servers that one pool connects to. After a failover that is another server, so each
-/// connection checks the settings. The tables are checked until they have passed once, because listing them
-/// is slow in a large database.
+/// connection checks the settings. The version and the tables are checked until they have passed once,
+/// because listing tables is slow in a large database.
 #[derive(Default)]
 pub struct ServerCheck {
+    /// The versions that the pool's user needs, and whether the server has met them.
+    oldest: Vec<OldestVersions>,
+    is_recent: AtomicBool,
     has_safe_tables: AtomicBool,
     /// The library's own tables that the pool's user needs, and whether all of them exist and have passed.
     own_tables: &'static [&'static Schema],
@@ -62,9 +73,19 @@ pub struct ServerCheck {
 }
 
 impl ServerCheck {
-    /// A check that includes these [tables of the library](crate::schema::check).
+    /// A check that includes the version which the user of this group of tables needs, but not the tables.
+    pub fn with_version_for(group: &Schema) -> Self {
+        Self {
+            oldest: vec![group.oldest],
+            ..Self::default()
+        }
+    }
+
+    /// A check that includes these [tables of the library](crate::schema::check), and the version which their
+    /// user needs.
     pub fn with_tables(own_tables: &'static [&'static Schema]) -> Self {
         Self {
+            oldest: own_tables.iter().map(|group| group.oldest).collect(),
             own_tables,
             ..Self::default()
         }
@@ -76,6 +97,8 @@ impl ServerCheck {
     ///
     /// [`UnsafeServer`] or [`TableError`](crate::schema::TableError), or a query has failed.
     pub async fn run(&self, sql: &mut impl Catalog) -> Result<(), BoxError> {
+        // First, because an old server may not understand the other queries.
+        self.check_version(sql).await?;
         let mut rows = Vec::new();
         if sql.dialect() == Dialect::Postgres {
             rows.extend(sql.texts(POSTGRES_SETTINGS).await?);
@@ -95,6 +118,28 @@ impl ServerCheck {
             let is_complete = Box::pin(check_existing(sql, self.own_tables)).await?;
             self.has_own_tables.fetch_or(is_complete, Ordering::Relaxed);
         }
+        Ok(())
+    }
+
+    async fn check_version(&self, sql: &mut impl Catalog) -> Result<(), BoxError> {
+        if self.oldest.is_empty() || self.is_recent.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let dialect = sql.dialect();
+        let query = match dialect {
+            Dialect::Postgres => POSTGRES_VERSION,
+            Dialect::MariaDb => MARIADB_VERSION,
+        };
+        // Only a version that is known to be too old is refused.
+        let Some(version) = sql.texts(query).await?.concat().pop() else {
+            return Ok(());
+        };
+        // From the end, because a later group builds on the earlier ones, and needs at least their versions.
+        let mut groups = self.oldest.iter().rev();
+        if let Some(too_old) = groups.find_map(|oldest| oldest.judge(dialect, &version)) {
+            return Err(UnsafeServer(vec![too_old]).into());
+        }
+        self.is_recent.store(true, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -150,6 +195,56 @@ fn explain(name: &str, value: String) -> WrongSetting {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::schema::{CONSUMER, HTTP, OUTBOX, SAGAS};
+    use crate::sql::{Sql, Value};
+
+    /// A server that answers only the question for its version.
+    struct OldServer(Dialect, &'static str);
+
+    impl Sql for OldServer {
+        fn dialect(&self) -> Dialect {
+            self.0
+        }
+
+        async fn execute(&mut self, _: &'static str, _: &[Value<'_>]) -> Result<u64, BoxError> {
+            Err("syntax error".into())
+        }
+    }
+
+    impl Catalog for OldServer {
+        async fn texts(&mut self, query: &'static str) -> Result<Vec<Vec<String>>, BoxError> {
+            match [POSTGRES_VERSION, MARIADB_VERSION].contains(&query) {
+                true => Ok(vec![vec![self.1.to_owned()]]),
+                false => Err("syntax error".into()),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn an_old_server_is_refused_by_its_version() {
+        static OF_SAGAS: [&Schema; 2] = [&CONSUMER, &SAGAS];
+        static OF_HTTP: [&Schema; 1] = [&HTTP];
+        for (check, mut server, expected) in [
+            (
+                ServerCheck::with_version_for(&OUTBOX),
+                OldServer(Dialect::Postgres, "12.22"),
+                "server_version is 12.22: use PostgreSQL 13 or later",
+            ),
+            (
+                ServerCheck::with_tables(&OF_SAGAS),
+                OldServer(Dialect::Postgres, "9.6.24"),
+                "server_version is 9.6.24: use PostgreSQL 13 or later",
+            ),
+            (
+                ServerCheck::with_tables(&OF_HTTP),
+                OldServer(Dialect::MariaDb, "5.7.44"),
+                "version is 5.7.44: use MariaDB 10.6 or later, or MySQL 8.0 or later",
+            ),
+        ] {
+            let error = check.run(&mut server).await.err().map(|error| error.to_string());
+            assert_eq!(error, Some(format!("unsupported server settings: {expected}")));
+        }
+    }
 
     #[test]
     fn only_what_is_named_is_accepted() {

@@ -8,8 +8,9 @@
 //! - The modules `postgres` and `mariadb` open the library's own connections: they parse connection strings,
 //!   set up TLS, and dial.
 //! - [`Pool`] bounds the connections, and never reuses one whose state is unknown.
-//! - [`check`] refuses a server that could lose commits, [`loan`] lends a transaction to a service's code,
-//!   and [`redact`] keeps the data of rows out of errors.
+//! - [`check`] refuses a server that is too old or could lose commits, and [`unfit_value`] recognises a value
+//!   that a server cannot take.
+//! - [`loan`] lends a transaction to a service's code, and [`redact`] keeps the data of rows out of errors.
 //! - [`schema`] migrates and checks the library's own tables.
 //!
 //! Any release may change this crate's interface. Services name `unanimo-postgres`, `unanimo-mariadb`,
@@ -36,6 +37,8 @@ pub mod redact;
 pub mod schema;
 mod sql;
 mod statement;
+pub mod unfit_value;
+mod version;
 mod wrong_setting;
 
 pub use database::{Column, Connection, Database, EarlyEnd, Row, Step, with_timeout};
@@ -57,4 +60,5 @@ pub use sql::{BoxError, Dialect, Sql, Value};
 pub use statement::{FORCE_SYNCHRONOUS_COMMIT, Statement};
 #[cfg(feature = "dial")]
 pub use unanimo_dial::{ClientCertificate, ClientCertificateError};
+pub use version::OldestVersions;
 pub use wrong_setting::{WrongSetting, join_settings};

@@ -9,6 +9,8 @@ use std::error::Error;
 
 use unanimo_core::{causes, error_chain};
 
+use crate::unfit_value::UNTRANSLATABLE;
+
 /// The error and its causes in one line, like [`error_chain`], without the data that a server has quoted.
 pub fn redacted_chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error_chain(error);
@@ -22,6 +24,15 @@ pub fn redacted_chain(error: &(dyn Error + 'static)) -> String {
 /// A message of PostgreSQL with this `SQLSTATE`, without data. Constraint violations have theirs in the
 /// detail, which is a separate field.
 pub fn postgres_message<'a>(state: &str, message: &'a str) -> Cow<'a, str> {
+    if state == UNTRANSLATABLE
+        && let Some((_, encoding)) = message.rsplit_once(" has no equivalent in encoding ")
+    {
+        let remedy = "move to a database with the encoding UTF8";
+        return format!(
+            "server_encoding is {encoding}, which lacks a character of a text ({state}): {remedy}"
+        )
+        .into();
+    }
     match state.starts_with("22") && message.contains(['"', ':']) {
         true => format!("invalid value ({state})").into(),
         false => message.into(),

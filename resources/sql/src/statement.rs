@@ -59,9 +59,11 @@ impl Statement {
     }
 }
 
-/// Translates the placeholders, and the lock mode that MariaDB lacks.
+/// Translates the placeholders, the lock mode that MariaDB lacks, and the empty string, which its `sql_mode`
+/// may turn into null.
 fn for_mariadb(statement: &str) -> String {
     let statement = statement.replace(" for no key update", " for update");
+    let statement = statement.replace(" ''", " _utf8mb4 x''");
     let mut parts = statement.split('$');
     let first = parts.next().unwrap_or_default();
     let rest = parts.map(|part| part.trim_start_matches(|digit: char| digit.is_ascii_digit()));

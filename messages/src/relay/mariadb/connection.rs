@@ -18,7 +18,9 @@ use crate::relay::store::{HEADER_COLUMNS, parse_headers};
 /// Timeout of a statement.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const STOP: &str = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) values (?, ?, ?, ?) \
+/// An `sql_mode` may turn an empty reason into null.
+const STOP: &str = "insert into unanimo_outbox_refused (aggregatetype, aggregateid, position, reason) \
+                    values (?, ?, ?, coalesce(?, x'')) \
                     on duplicate key update position = values(position), reason = values(reason), \
                     time = current_timestamp(6), is_released = false";
 
@@ -33,10 +35,6 @@ impl MariaDbOutbox {
         Self { connection, source }
     }
 
-    pub(super) fn server_version(&self) -> (u16, u16, u16) {
-        self.connection.server_version()
-    }
-
     /// Migrates and checks the tables of the outbox.
     pub(super) async fn prepare_tables(&mut self) -> Result<(), BoxError> {
         with_timeout(TIMEOUT, prepare(&mut self.connection, &[&OUTBOX], &[])).await
@@ -47,10 +45,14 @@ impl MariaDbOutbox {
         with_timeout(TIMEOUT, OUTBOX.apply_deferred(&mut self.connection)).await
     }
 
-    /// Refuses a server that could lose the commit of a message that the relay has sent.
-    pub(super) async fn check_durability(&mut self) -> Result<(), BoxError> {
+    /// Refuses a server that is too old, or could lose the commit of a message that the relay has sent.
+    pub(super) async fn check_version_and_durability(&mut self) -> Result<(), BoxError> {
         check_usable(&self.connection)?;
-        with_timeout(TIMEOUT, ServerCheck::default().run(&mut self.connection)).await
+        with_timeout(
+            TIMEOUT,
+            ServerCheck::with_version_for(&OUTBOX).run(&mut self.connection),
+        )
+        .await
     }
 
     /// Stores these refusals, which stops their keys.
@@ -191,10 +193,6 @@ pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxEr
     let co_writers: Vec<mysql_async::Row> = outbox.rows(FIND_CO_WRITERS).await?;
     let problems = [
         (
-            matches!(outbox.server_version(), (10, ..6, _) | (..8, ..) | (8, ..4, _)),
-            "the server is too old for the relay: use MariaDB 10.6 or later, or MySQL 8.4 or later",
-        ),
-        (
             !co_writers.is_empty(),
             "the server belongs to a cluster with several writers (Galera, or group replication with several primaries), so the relay \
              could miss messages: use a server with a single primary",
@@ -212,7 +210,7 @@ pub(super) async fn check_server(outbox: &mut MariaDbOutbox) -> Result<(), BoxEr
     if let Some((_, problem)) = problems.into_iter().find(|(exists, _)| *exists) {
         return Err(problem.into());
     }
-    outbox.check_durability().await
+    outbox.check_version_and_durability().await
 }
 
 /// MariaDB would turn a long list into a join, which may scan the table.

@@ -27,3 +27,4 @@ mod stray_commits;
 mod tables;
 mod traces;
 mod transactions;
+mod unusual_servers;

@@ -13,6 +13,8 @@ use unanimo_messages::{
     Database as _, Event, MariaDbConnector, Message, Outbox, PublishError, Publisher, Relay, Sql as _,
 };
 use unanimo_service_database::servers::{TIMEOUT, connect_with_retry, folder, numbers};
+use unanimo_sql::DatabasePool;
+use unanimo_sql::schema::{CONSUMER, SAGAS, Schema};
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event};
@@ -175,6 +177,19 @@ async fn a_relay_on_a_server_without_json_table_sends_nothing() {
         .await;
     relay.stop().await;
     assert_eq!(broker.deliveries(), 0);
+
+    // The same server is too old for sagas, but not for consumers.
+    static GROUPS: [&Schema; 2] = [&CONSUMER, &SAGAS];
+    let database = MariaDbConnector::new(&world.url, None, None).unwrap();
+    let [consumers, sagas] =
+        [&GROUPS[..1], &GROUPS].map(|groups| DatabasePool::read_committed(database.clone(), 1, groups));
+    connect_with_retry(|| consumers.take()).await.unwrap();
+    let refusal = connect_with_retry(|| sagas.take())
+        .await
+        .err()
+        .unwrap()
+        .to_string();
+    assert!(refusal.contains("version is 10.5.29-MariaDB"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

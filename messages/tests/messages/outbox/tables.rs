@@ -13,7 +13,8 @@ use super::support::{RELAY, RESTORE, TestOutbox, event, on_both_databases, postg
 on_both_databases![
     a_process_starts_while_a_transaction_has_messages,
     invalid_messages_are_refused_client_side,
-    a_relay_waits_until_its_table_is_safe
+    a_relay_waits_until_its_table_is_safe,
+    a_service_can_send_as_soon_as_its_relay_has_started
 ];
 
 /// The columns of an outbox table in the manual of Debezium's event router: name, type, length, and whether
@@ -188,6 +189,18 @@ async fn missing_slots_are_restored() {
         sql.number("select count(*) from unanimo_outbox_turns").await,
         4097
     );
+}
+
+async fn a_service_can_send_as_soon_as_its_relay_has_started(world: TestOutbox) {
+    let mut sql = world.connect().await;
+    let tables = "unanimo_outbox, unanimo_outbox_keys, unanimo_outbox_refused, unanimo_outbox_turns, unanimo_migrations";
+    sql.run(&format!("drop table if exists {tables}")).await;
+    let broker = RefusingBroker::default();
+    let _relay = world.relay(&broker).await;
+    sql.run("begin").await;
+    sql.send("a1").await.unwrap();
+    sql.run("commit").await;
+    assert_eq!(broker.texts(1).await, ["a1"]);
 }
 
 async fn a_relay_waits_until_its_table_is_safe(world: TestOutbox) {

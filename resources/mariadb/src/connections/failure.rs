@@ -12,6 +12,7 @@ use unanimo_participant::shared_journal::UNREGISTERED;
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::BoxError;
 use unanimo_sql::redact::{mariadb_message, redacted_chain};
+use unanimo_sql::unfit_value::{PACKET_LIMIT, exceeds_packet_limit};
 
 /// `XAER_NOTA`.
 const UNKNOWN_BRANCH: u16 = 1397;
@@ -68,6 +69,8 @@ impl Failure {
     pub(crate) fn of_operation(error: BoxError) -> Self {
         let found = causes(&*error).find_map(|cause| Some((classify(cause)?, cause)));
         match found {
+            // The driver reports this as a broken connection, but a retry would fail in the same way.
+            Some((_, cause)) if exceeds_packet_limit(cause) => Self::Refused(PACKET_LIMIT.to_owned()),
             Some((ErrorClass::Unavailable, _)) => Self::Unavailable(error),
             Some((ErrorClass::Busy, cause)) => Self::Busy(text(cause)),
             Some((ErrorClass::Refused, cause)) => Self::Refused(text(cause)),

@@ -20,11 +20,16 @@ use crate::names::Names;
 const SETTINGS: &str = "set autocommit = 1, innodb_lock_wait_timeout = 10, \
      wait_timeout = cast(greatest(@@wait_timeout, 60) as unsigned); set session transaction isolation level read committed";
 
+/// So many generations do not end during one connection unless another process is blind to its lock.
+const SUSPICIOUS_GENERATIONS: u32 = 3;
+
 pub(super) struct HeartbeatConnection {
     connection: Conn,
     /// The session id: the incarnation of this process, and a random number for this connection.
     session: String,
     health: LocalHealth,
+    /// How often this connection has found the current generation without a live process.
+    ended_generations: u32,
 }
 
 impl JournalView {
@@ -76,12 +81,27 @@ async fn send_heartbeat(
         connection,
         session,
         health: LocalHealth::default(),
+        ended_generations: 0,
     };
     let shared_state = heartbeat.read_shared_state(names, address).await?;
     Ok((heartbeat, shared_state))
 }
 
 impl HeartbeatConnection {
+    /// A new connection may find an ended generation. Afterwards its own lock keeps the generation alive, for
+    /// all processes that see the lock. Processes on different nodes of Galera take each other for dead, and
+    /// begin generations in turn.
+    fn note_ended_generation(&mut self, names: &Names) {
+        self.ended_generations = self.ended_generations.saturating_add(1);
+        if self.ended_generations == SUSPICIOUS_GENERATIONS {
+            tracing::error!(
+                participant = %names.participant,
+                "another process of this participant shares its tables, but not its named locks, as on another node of a cluster \
+                 (Galera, group replication): connect all processes to the same node"
+            );
+        }
+    }
+
     async fn read_shared_state(
         &mut self,
         names: &Names,
@@ -105,6 +125,7 @@ impl HeartbeatConnection {
                 .filter(|process| process.generation == generation && known > 0);
             let joined: Vec<&str> = have_joined.map(|process| process.session.as_str()).collect();
             if joined.is_empty() {
+                self.note_ended_generation(names);
                 let next = generation.next(rand::random());
                 let join = tables::join(names, &self.session, address, next);
                 let begin = tables::begin_generation(names, generation, next, &join);

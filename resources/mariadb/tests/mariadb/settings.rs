@@ -21,7 +21,7 @@ use crate::bindings::assert_binds;
 use crate::reserving_processes::ReservingProcess;
 use crate::suite::holds::id;
 use crate::support::{
-    Script, Scripts, TIMEOUT, World, by_flavor, commit, connect_with_retry, start_mariadb, start_server,
+    Script, Scripts, TIMEOUT, World, by_flavor, commit, connect_with_retry, no, start_mariadb, start_server,
     take_lamp, transaction, yes,
 };
 
@@ -208,6 +208,43 @@ async fn galera_supports_reservations_but_not_xa() {
     let aborted = second.manager.abort(transaction(4), Some(Bytes::new()));
     aborted.await.unwrap();
     assert_eq!(world.lamps().await, (18, 2));
+}
+
+/// Changes the generation as a process on another node does, which does not see this process's lock.
+#[tokio::test]
+async fn a_process_reports_another_that_keeps_ending_its_generation() {
+    let log = unanimo_harness::Log::of_process();
+    let world = World::new("two_nodes").await;
+    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
+    for _ in 0..3 {
+        world
+            .run("update unanimo_participants set generation = generation + 1")
+            .await;
+        process.send_heartbeat("127.0.0.1:1").await;
+    }
+    assert_eq!(log.count(&["connect all processes to the same node"]), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operation_beyond_the_packet_limit_gets_a_final_no() {
+    let server = start_server(&[("max-allowed-packet", "65536")]);
+    let large = Script::new(&[&format!("do '{}'", "x".repeat(70_000))]).bytes();
+    // Fits as a statement, but not in the row of its reservation.
+    let unstorable = Script::new(&[&format!("do '{}'", "x".repeat(50_000))]).bytes();
+    let xa = World::at(&server.url(""), "packet_xa").await.xa().await;
+    let world = World::at(&server.url(""), "packet_reservations").await;
+    let manager = world.reserving().await;
+    for reason in [
+        no(&xa, 1, large.clone()).await,
+        no(&manager, 1, large).await,
+        no(&manager, 2, unstorable).await,
+    ] {
+        assert!(
+            reason.starts_with("a value is too large for the server's max_allowed_packet"),
+            "{reason}"
+        );
+    }
+    commit(&manager, 3, yes(&manager, 3, take_lamp()).await).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,6 @@
 //! Checks a server before a participant relies on it.
 
 use tokio_postgres::error::SqlState;
-use unanimo_sql::WrongSetting;
 use unanimo_sql::check::{POSTGRES_SETTINGS, UnsafeServer, refuse};
 use unanimo_sql::postgres::connection::{Connection, column};
 use unanimo_sql::postgres::driver::Driver;
@@ -9,13 +8,11 @@ use unanimo_sql::postgres::error_codes::has_code;
 use unanimo_sql::postgres::quoting::identifier;
 use unanimo_sql::postgres::server_error::ServerError;
 use unanimo_sql::schema::{BINDINGS, BRANCHES, HOLDS, JOURNAL, RESERVATIONS, prepare};
+use unanimo_sql::{Dialect, OldestVersions, WrongSetting};
 
 use crate::connections::failure::Failure;
 use crate::limits::{ConnectionLimit, Limits, ProcessDemand, SLOTS};
 use crate::options::PostgresOptions;
-
-/// The first version with `pg_current_xact_id_if_assigned`.
-const MIN_VERSION: usize = 130_000;
 
 /// The SQL expression for the WAL timeline of a primary.
 pub(super) const TIMELINE: &str = "left(pg_walfile_name(pg_current_wal_lsn()), 8)";
@@ -33,9 +30,9 @@ pub(crate) async fn check(
     connection: &Connection,
     options: &mut PostgresOptions,
 ) -> Result<CheckedServer, ServerError> {
-    let query = "select current_setting('server_version_num'), current_setting('max_prepared_transactions'), \
+    let query = "select current_setting('server_version'), current_setting('max_prepared_transactions'), \
                  current_setting('synchronous_commit'), pg_is_in_recovery(), \
-                 session_user, current_setting('server_version'), current_setting('max_connections'), \
+                 session_user, current_setting('max_connections'), \
                  current_setting('superuser_reserved_connections'), current_setting('default_transaction_read_only'), \
                  current_setting('reserved_connections', true)";
     let rows = connection.rows(query).await?;
@@ -45,22 +42,16 @@ pub(crate) async fn check(
     let number = |index| value(index).parse().unwrap_or(0);
     let limits = Limits {
         slots: number(1),
-        connections: (!connection.is_pooled).then(|| number(6)),
+        connections: (!connection.is_pooled).then(|| number(5)),
         // The second setting exists from PostgreSQL 16 on.
-        reserved_connections: number(7) + number(9),
+        reserved_connections: number(6) + number(8),
         connection_limits: connection_limits(connection).await?,
     };
     limits.fit_default_pools(options);
     let mut wrong = limits.too_low(ProcessDemand::new(options), 1);
     wrong.retain(|setting| setting.name != SLOTS || limits.slots == 0);
+    wrong.extend(OldestVersions::PARTICIPANT.judge(Dialect::Postgres, &value(0)));
     let mut add = |name, value, remedy| wrong.push(WrongSetting { name, value, remedy });
-    if number(0) < MIN_VERSION {
-        add(
-            "server_version",
-            value(5),
-            "use PostgreSQL 13 or later".to_owned(),
-        );
-    }
     // The library overrides this setting, but behind a pooler it cannot do so for `COMMIT PREPARED`.
     if value(2) == "off" && connection.is_pooled {
         let remedy = format!(
@@ -68,12 +59,12 @@ pub(crate) async fn check(
         );
         add("synchronous_commit", value(2), remedy);
     }
-    if value(8) == "on" {
+    if value(7) == "on" {
         let remedy = format!(
             "the server would refuse every change. If the database is demoted or being moved, connect to its successor. Otherwise run \
              `alter role {user} set default_transaction_read_only = off`"
         );
-        add("default_transaction_read_only", value(8), remedy);
+        add("default_transaction_read_only", value(7), remedy);
     }
     if value(3) == "t" {
         let remedy = "the server is a standby and is read-only. Connect to the primary, or list all hosts with \

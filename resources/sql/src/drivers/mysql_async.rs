@@ -8,6 +8,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Params, Transaction, Value as Parameter};
 
 use crate::sql::{BoxError, Dialect, Sql, Value};
+use crate::unfit_value::{TooLarge, exceeds_packet_limit};
 
 /// The prefix of this library's tables, whose text columns are binary or UTF-8. A service's own tables may
 /// have any character set, so texts for those tables have to go through the server's conversion.
@@ -54,12 +55,29 @@ async fn execute(
     connection: &mut impl Queryable,
     statement: &'static str,
     values: &[Value<'_>],
-) -> Result<(), mysql_async::Error> {
+) -> Result<(), BoxError> {
     if values.is_empty() {
-        return connection.query_drop(statement).await;
+        return Ok(connection.query_drop(statement).await?);
     }
     let (statement, parameters) = encode(statement, values);
-    connection.exec_drop(statement, parameters).await
+    let bytes = size(&parameters);
+    let done = connection.exec_drop(statement, parameters).await;
+    done.map_err(|source| match exceeds_packet_limit(&source) {
+        true => TooLarge { bytes, source }.into(),
+        false => source.into(),
+    })
+}
+
+/// The bytes of all texts among these parameters.
+fn size(parameters: &Params) -> usize {
+    let Params::Positional(parameters) = parameters else {
+        return 0;
+    };
+    let size = |parameter: &Parameter| match parameter {
+        Parameter::Bytes(bytes) => bytes.len(),
+        _ => 0,
+    };
+    parameters.iter().map(size).sum()
 }
 
 /// The driver's form of a statement and its parameters.
@@ -67,10 +85,13 @@ async fn execute(
 /// The driver sends bytes as text, and the server converts texts to the character set of the session. A
 /// handler may have changed this character set, even in an earlier transaction. So values that the conversion
 /// could damage are sent as base64.
+///
+/// With `sql_mode = empty_string_is_null` the server turns an empty parameter into null. The mode stays,
+/// because a handler's SQL may rely on it, so for the library's tables the statement turns the value back.
 pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'static, str>, Params) {
     let has_protected = values
         .iter()
-        .any(|value| protected_bytes(statement, value).is_some());
+        .any(|value| is_own_empty(statement, value) || protected_bytes(statement, value).is_some());
     // With a question mark in a literal or a comment, the positions of the parameters are unclear. Then all
     // values are sent as they are.
     if !has_protected || statement.matches('?').count() != values.len() {
@@ -82,6 +103,10 @@ pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'sta
     let mut parameters = Vec::with_capacity(values.len());
     for (value, part) in values.iter().zip(parts) {
         match protected_bytes(statement, value) {
+            _ if is_own_empty(statement, value) => {
+                encoded += "coalesce(?, x'')";
+                parameters.push(parameter(value));
+            }
             Some(bytes) => {
                 encoded += "from_base64(?)";
                 parameters.push(Parameter::Bytes(STANDARD.encode(bytes).into_bytes()));
@@ -94,6 +119,13 @@ pub(super) fn encode(statement: &'static str, values: &[Value<'_>]) -> (Cow<'sta
         encoded += part;
     }
     (Cow::Owned(encoded), Params::Positional(parameters))
+}
+
+fn is_own_empty(statement: &str, value: &Value<'_>) -> bool {
+    matches!(
+        value,
+        Value::Text("") | Value::OptionalText(Some("")) | Value::Bytes([])
+    ) && statement.contains(OWN_TABLES)
 }
 
 /// The bytes of a value that has to reach the server unchanged.

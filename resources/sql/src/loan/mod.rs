@@ -37,6 +37,7 @@ use crate::schema::Schema;
 use crate::sql::{BoxError, Dialect, Sql as _, Value};
 
 pub use refusal::is_refused_data;
+pub(crate) use refusal::postgres_state;
 
 /// The name of the guard. The server's error names it if it is missing.
 const GUARD: &str = "unanimo_guard";

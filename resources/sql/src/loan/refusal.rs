@@ -24,7 +24,7 @@ pub fn is_refused_data(error: &(dyn Error + 'static)) -> bool {
 }
 
 #[allow(unused_variables, reason = "each driver is behind a feature")]
-fn postgres_state(error: &(dyn Error + 'static)) -> Option<String> {
+pub(crate) fn postgres_state(error: &(dyn Error + 'static)) -> Option<String> {
     #[cfg(feature = "tokio-postgres")]
     if let Some(error) = error.downcast_ref::<tokio_postgres::error::DbError>() {
         return Some(error.code().code().to_owned());

@@ -17,6 +17,9 @@ const SETTINGS: &str = "set autocommit = 1 \
      /*M! , idle_transaction_timeout = if(@@idle_transaction_timeout = 0, 300, @@idle_transaction_timeout) */ \
      /*!80000 , wait_timeout = cast(least(@@wait_timeout, 300) as unsigned) */";
 
+/// Avoids `''`, which an `sql_mode` may turn into null.
+const HAS_INIT_CONNECT: &str = "select coalesce(octet_length(@@init_connect), 0) > 0";
+
 /// Opens connections for a service's own SQL, such as its migrations. It connects like a participant: with
 /// TLS to remote servers, and with the current password and certificates. The driver's `Conn::from_url` uses
 /// plain text by default, and refuses `mariadb:` and `ssl_ca`.
@@ -43,9 +46,7 @@ impl SessionKey {
     /// Resets the session with this key, and sets it up again. False if the session is not the same as after
     /// a login: the server runs `init_connect` only then.
     pub(crate) async fn reset(self, connection: &mut Conn) -> Result<bool, mysql_async::Error> {
-        if connection.query_first("select @@init_connect <> ''").await? == Some(true)
-            || !connection.reset().await?
-        {
+        if connection.query_first(HAS_INIT_CONNECT).await? == Some(true) || !connection.reset().await? {
             return Ok(false);
         }
         connection

@@ -35,6 +35,7 @@ pub use inspection::{check, prepare};
 use plan::Plan;
 
 use crate::sql::{BoxError, Dialect, Sql};
+use crate::version::OldestVersions;
 
 /// The texts of a group's migrations for one database, the oldest first.
 macro_rules! files {
@@ -90,21 +91,24 @@ pub static CONSUMER: Schema = Schema::new(
     "consumer",
     files!("postgres" / "consumer": "001_tables", "002_headers"),
     files!("mariadb" / "consumer": "001_tables", "002_headers"),
-);
+)
+.since(OldestVersions::CONSUMER);
 
 /// Sagas.
 pub static SAGAS: Schema = Schema::new(
     "sagas",
     files!("postgres" / "sagas": "001_tables"),
     files!("mariadb" / "sagas": "001_tables"),
-);
+)
+.since(OldestVersions::SAGAS);
 
 /// The idempotency keys of HTTP requests, and their responses.
 pub static HTTP: Schema = Schema::new(
     "http",
     files!("postgres" / "http": "001_tables"),
     files!("mariadb" / "http": "001_tables"),
-);
+)
+.since(OldestVersions::HTTP);
 
 /// All groups that a participant may use.
 pub static PARTICIPANT: [&Schema; 5] = [&BRANCHES, &JOURNAL, &RESERVATIONS, &HOLDS, &BINDINGS];
@@ -118,6 +122,8 @@ pub fn participant_script(dialect: Dialect) -> String {
 pub struct Schema {
     /// The group's name in the version table.
     name: &'static str,
+    /// The oldest servers on which the code that uses these tables works.
+    pub(crate) oldest: OldestVersions,
     postgres: (&'static [&'static str], OnceLock<Plan>),
     mariadb: (&'static [&'static str], OnceLock<Plan>),
 }
@@ -136,9 +142,15 @@ impl Schema {
     ) -> Self {
         Self {
             name,
+            oldest: OldestVersions::PARTICIPANT,
             postgres: (postgres, OnceLock::new()),
             mariadb: (mariadb, OnceLock::new()),
         }
+    }
+
+    const fn since(mut self, oldest: OldestVersions) -> Self {
+        self.oldest = oldest;
+        self
     }
 
     fn plan(&self, dialect: Dialect) -> &Plan {
