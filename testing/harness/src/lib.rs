@@ -54,10 +54,10 @@
 //! | watch or change the bytes of a connection | [`Tap`] |
 //! | see whether a server closes idle connections | [`is_closed_within`] |
 //! | read the log or the metrics | [`Log`], [`TestMetrics`] |
-//! | read exported spans | [`Collector`] |
+//! | read exported spans | `Collector` |
 //! | fill a disk, or fail system calls | [`SmallDisk`], [`FailingCalls`] |
-//! | make PostgreSQL's commits wait | [`AbsentStandby`] |
-//! | misuse a lent SQL connection | [`mistakes`] |
+//! | make PostgreSQL's commits wait | `AbsentStandby` |
+//! | misuse a lent SQL connection | `mistakes` |
 //! | issue expired or odd certificates | [`Authority`] |
 //! | try a web page | [`Chromium`] |
 //! | run a test with other environment variables | [`rerun_test`] |
@@ -66,8 +66,7 @@
 //!
 //! `coordinator`, the default, adds the clusters and [`faults`]. Crates below the coordinator turn it off, so
 //! that their tests do not compile one. `authority` adds only [`Authority`], and `browser` only [`Chromium`];
-//! the default includes both. `collector` adds [`Collector`], and `sql` adds [`AbsentStandby`] and
-//! [`mistakes`].
+//! the default includes both. `collector` adds `Collector`, and `sql` adds `AbsentStandby` and `mistakes`.
 //!
 //! Left out: a network that understands the protocol, and checkers of histories. Both are in
 //! `jepsen-style-tests`.
