@@ -90,8 +90,10 @@ impl MariaDbDatabase {
         })
     }
 
+    /// Fails only if the server cannot be reached.
     pub(super) async fn prepare_tables(&self) -> Result<(), BoxError> {
-        self.connect().await?.prepare_tables().await
+        super::leave_to_session(self.connect().await?.prepare_tables().await);
+        Ok(())
     }
 
     pub(crate) async fn connect(&self) -> Result<MariaDbOutbox, BoxError> {

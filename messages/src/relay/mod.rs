@@ -78,7 +78,8 @@ pub struct Relay {
 
 impl Relay {
     /// Connects to the database, creates or migrates the outbox's tables, and begins to send. If the tables
-    /// cannot be created or used, the relay starts nevertheless, logs the remedy, and retries.
+    /// cannot be created or used, the relay starts nevertheless, logs the remedy, and retries. Another
+    /// process's migration can delay the start by up to two minutes.
     ///
     /// # Errors
     ///
@@ -107,13 +108,13 @@ impl Relay {
                 #[cfg(feature = "mariadb")]
                 true => {
                     let database = mariadb::MariaDbDatabase::new(&options).await?;
-                    leave_to_session(database.prepare_tables().await);
+                    database.prepare_tables().await.map_err(RelayError::Database)?;
                     Ok(Self::run(database, publisher, options.in_flight))
                 }
                 #[cfg(feature = "postgres")]
                 false => {
                     let database = postgres::PostgresDatabase::new(&options).await?;
-                    leave_to_session(database.prepare_tables().await);
+                    database.prepare_tables().await.map_err(RelayError::Database)?;
                     Ok(Self::run(database, publisher, options.in_flight))
                 }
                 #[cfg(not(all(feature = "mariadb", feature = "postgres")))]

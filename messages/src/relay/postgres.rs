@@ -197,8 +197,10 @@ impl PostgresDatabase {
         })
     }
 
+    /// Fails only if the server cannot be reached, or is refused.
     pub(super) async fn prepare_tables(&self) -> Result<(), BoxError> {
-        prepare_tables(&self.connect().await?.sql).await
+        super::leave_to_session(prepare_tables(&self.connect().await?.sql).await);
+        Ok(())
     }
 
     pub(crate) async fn connect(&self) -> Result<PostgresOutbox, BoxError> {
