@@ -1,6 +1,6 @@
 //! Injects errors and delays into the system calls of a running process.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::OnceLock;
@@ -89,13 +89,13 @@ impl Injection {
         Ok(Self { strace, log })
     }
 
-    /// Detaches, and returns the affected calls in strace's format.
-    pub(super) async fn detach(mut self) -> io::Result<Vec<String>> {
+    /// Detaches, and returns all traced calls.
+    pub(super) async fn detach(mut self) -> io::Result<Trace> {
         self.terminate();
         self.strace.wait().await?;
         let log = fs::read_to_string(&self.log)?;
         fs::remove_file(&self.log)?;
-        Ok(parse_injected_calls(&log))
+        Ok(Trace::parse(&log))
     }
 
     /// Sends SIGTERM: strace detaches and exits.
@@ -115,29 +115,50 @@ impl Drop for Injection {
     }
 }
 
-/// Extracts the failed or delayed calls from strace's log. Rejoins each call that strace has split into two
-/// lines because another thread made a call meanwhile.
-fn parse_injected_calls(log: &str) -> Vec<String> {
-    let mut unfinished: BTreeMap<&str, &str> = BTreeMap::new();
-    let mut happened = Vec::new();
-    for line in log.lines() {
-        let Some((thread, call)) = line.split_once(' ') else {
-            continue;
-        };
-        if let Some((begun, _)) = call.split_once(" <unfinished ...>") {
-            unfinished.insert(thread, begun);
+/// The traced calls in strace's format, each beginning with its thread.
+pub(super) struct Trace(Vec<String>);
+
+impl Trace {
+    /// Rejoins each call that strace has split into two lines because another thread made a call meanwhile.
+    fn parse(log: &str) -> Self {
+        let mut unfinished: BTreeMap<&str, &str> = BTreeMap::new();
+        let mut calls = Vec::new();
+        for line in log.lines() {
+            let Some((thread, call)) = line.split_once(' ') else {
+                continue;
+            };
+            if let Some((begun, _)) = call.split_once(" <unfinished ...>") {
+                unfinished.insert(thread, begun);
+            } else if let Some((_, end)) = call.split_once(" resumed>")
+                && let Some(begun) = unfinished.remove(thread)
+            {
+                calls.push(format!("{thread} {begun}{end}"));
+            } else {
+                calls.push(line.to_owned());
+            }
         }
-        let begun = match call.split_once(" resumed>") {
-            Some((_, end)) => unfinished
-                .remove(thread)
-                .map(|begun| format!("{thread} {begun}{end}")),
-            None => Some(line.to_owned()),
-        };
-        if line.contains("(INJECTED)") || line.contains("(DELAYED)") {
-            happened.push(begun.unwrap_or_else(|| line.to_owned()));
-        }
+        Self(calls)
     }
-    happened
+
+    /// The failed or delayed calls.
+    pub(super) fn injected(&self) -> Vec<&str> {
+        let is_injected = |call: &&str| call.contains("(INJECTED)") || call.contains("(DELAYED)");
+        self.0.iter().map(String::as_str).filter(is_injected).collect()
+    }
+
+    /// A segment of a journal that a thread used again after its call on that segment had failed.
+    pub(super) fn segment_used_after_error(&self) -> Option<&str> {
+        let mut failed = BTreeSet::new();
+        self.0.iter().find_map(|call| {
+            let segment = file_of(call).filter(|file| file.ends_with(".segment"))?;
+            let user = (call.split_once(' ')?.0, segment);
+            let has_failed = failed.contains(&user);
+            if call.contains("(INJECTED)") {
+                failed.insert(user);
+            }
+            has_failed.then_some(segment)
+        })
+    }
 }
 
 /// The file in strace's description of a call: `fdatasync(9</data/journal>) = …`.
@@ -156,10 +177,25 @@ mod tests {
                    18 fdatasync(7</data/b>) = 0\n\
                    17 <... fdatasync resumed>) = 0 (DELAYED)\n\
                    18 fdatasync(7</data/b>) = -1 EIO (Input/output error) (INJECTED)\n";
-        let both = parse_injected_calls(log);
+        let trace = Trace::parse(log);
+        let both = trace.injected();
         assert_eq!(both.len(), 2);
-        assert_eq!(file_of(&both[0]), Some("/data/a"));
-        assert_eq!(file_of(&both[1]), Some("/data/b"));
+        assert_eq!(file_of(both[0]), Some("/data/a"));
+        assert_eq!(file_of(both[1]), Some("/data/b"));
+    }
+
+    #[test]
+    fn only_the_thread_whose_call_failed_must_leave_its_segment_alone() {
+        let failures = "17 fdatasync(9</j/1.segment>) = -1 EIO (Input/output error) (INJECTED)\n\
+                        18 fdatasync(7</t/db>) = -1 EIO (Input/output error) (INJECTED)\n";
+        for (later, expected) in [
+            ("17 fdatasync(9</j/1.segment>) = 0", Some("/j/1.segment")),
+            ("18 fdatasync(9</j/1.segment>) = 0", None),
+            ("18 fdatasync(7</t/db>) = 0", None),
+        ] {
+            let trace = Trace::parse(&format!("{failures}{later}"));
+            assert_eq!(trace.segment_used_after_error(), expected, "{later}");
+        }
     }
 
     #[test]

@@ -139,7 +139,8 @@ impl Fault for SyncNemesis {
                 SyncFault::Error => cluster.wait_for_exit(member, EXIT_TIMEOUT).await.ok(),
                 SyncFault::Stall => cluster.exit_status(member)?,
             };
-            let calls = begun.injection.detach().await.map_err(failed(member))?;
+            let trace = begun.injection.detach().await.map_err(failed(member))?;
+            let calls = trace.injected();
             let log = fs::read(cluster.log(member)).map_err(failed("cannot read the process log"))?;
             let output = log.get(begun.log_from..).map(String::from_utf8_lossy);
             restore_health(cluster, Some(member)).await?;
@@ -151,6 +152,11 @@ impl Fault for SyncNemesis {
                 calls.len(),
                 file_of(first).unwrap_or(first)
             );
+            // An exit alone proves little: the error of another thread may have caused it.
+            if let Some(segment) = trace.segment_used_after_error() {
+                let what = format!("{files}; process {process} of {member} continued to use {segment}");
+                return Ok(Some(Response::Accepted.described_as(what)));
+            }
             let output = output.unwrap_or_default();
             let panics = expected_panics(&output);
             Ok(Some(match (self.sync_fault, ended) {
