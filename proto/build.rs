@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let services = tonic_prost_build::configure().codec_path("crate::codec::Codec");
     prost_build::Config::new()
         .bytes(["."])
-        .btree_map([".unanimo.v1.CommitTransactionRequest.receipts"])
+        .btree_map(["."])
         .service_generator(services.service_generator())
         .compile_fds(descriptors)?;
     Ok(())

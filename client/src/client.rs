@@ -19,7 +19,7 @@ use unanimo_trace::{Span, SpanKind};
 use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 
 use crate::attempts::Attempts;
-use crate::messages::{check_cluster, check_reply, check_request, malformed, too_large};
+use crate::messages::{check_cluster, check_reply, check_request, malformed, members_of, too_large};
 use crate::new_ids::{NEW_IDS, new_id};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
@@ -69,7 +69,7 @@ impl ClientOptions {
 }
 
 /// Names of the client's spans. Each span covers all attempts of a call.
-const SUBMIT: &str = "Coordinator/Submit";
+pub(crate) const SUBMIT: &str = "Coordinator/Submit";
 const COMMIT: &str = "Coordinator/Commit";
 
 /// Client of one cluster. Cheap to clone; clones share their connections.
@@ -217,7 +217,8 @@ impl Client {
     /// transaction's id.
     ///
     /// The same key with different branches is refused with [`ErrorReason::RequestMismatch`]; the error names
-    /// both request hashes. An abort is an outcome, too: to run an aborted request again, use a new key.
+    /// both request hashes. This is a single attempt: its abort is final for the key. To have it tried again,
+    /// use [`transaction`](Self::transaction).
     ///
     /// A cluster that was restored or formed anew may have lost the key, and would run the request again. So
     /// the client pins the identity in its first reply, and any other cluster refuses its keys with
@@ -244,27 +245,16 @@ impl Client {
         let transaction = new_id();
         let request = v1::SubmitRequest {
             idempotency_key: key.as_str().into(),
-            identity: self
-                .pinned()
-                .map_or(String::new(), |identity| identity.to_string()),
+            identity: self.pinned_identity(),
             ..self.submit_request(transaction, branches)
         };
         let submitted = self.submit_with_retries((transaction, EarlierCall::SameKey), request, timeout);
         // The span carries no transaction id, because the key may already be bound to another transaction.
         let submitted = begin_span(SUBMIT, None).scope(submitted);
-        submitted.await.map_err(|error| match error {
-            SubmitError::Unknown {
-                waited, last_error, ..
-            } => SubmitError::KeyUnknown {
-                key: key.clone(),
-                waited,
-                last_error,
-            },
-            definite => definite,
-        })
+        submitted.await.map_err(|error| error.under_key(key))
     }
 
-    fn submit_request(
+    pub(crate) fn submit_request(
         &self,
         transaction: TransactionId,
         branches: Vec<(ParticipantId, Operation)>,
@@ -281,6 +271,7 @@ impl Client {
             answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
             idempotency_key: String::new(),
             identity: String::new(),
+            attempt: None,
         }
     }
 
@@ -308,11 +299,7 @@ impl Client {
                 transaction
             };
             self.pin(&reply.identity)?;
-            let members = request
-                .branches
-                .iter()
-                .filter_map(|branch| branch.participant.parse().ok());
-            Answer::from_wire(answered, reply.outcome, || members.collect())
+            Answer::from_wire(answered, reply.outcome, || members_of(&request))
         };
         let answered = self.attempts.retry(timeout, call).await;
         if mutants::is_on(Mutant::M21)
@@ -323,6 +310,7 @@ impl Client {
                 transaction,
                 decision: Decision::Abort(AbortReason::Requested),
                 unapplied: Members::new(),
+                results: Default::default(),
             });
         }
         answered.map_err(|failure| failure.into_submit_error(transaction, earlier))
@@ -404,6 +392,7 @@ impl Client {
             participants: members_to_wire(participants),
             voting_timeout_ms: self.voting_timeout_ms(),
             answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
+            ..Default::default()
         };
         check_size(&request).map_err(|error| CommitError::Refused {
             reason: ErrorReason::Malformed,
@@ -437,6 +426,7 @@ impl Client {
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
             participants: members_to_wire(participants),
+            ..Default::default()
         };
         check_size(&request).map_err(too_large)?;
         let call = async |mut node: NodeClient, request| {
@@ -463,6 +453,7 @@ impl Client {
         let request = v1::GetOutcomeRequest {
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
+            ..Default::default()
         };
         let call = async |mut node: NodeClient, request| {
             use v1::get_outcome_reply::Known;
@@ -484,7 +475,7 @@ impl Client {
     }
 
     /// Pins the identity in a reply of this cluster, if it is the first one.
-    fn pin(&self, identity: &str) -> Result<(), Status> {
+    pub(crate) fn pin(&self, identity: &str) -> Result<(), Status> {
         if self.pinned.get().is_none() && !identity.is_empty() {
             let identity = identity.parse::<ClusterIdentity>().map_err(malformed)?;
             self.pinned.get_or_init(|| identity);
@@ -492,12 +483,14 @@ impl Client {
         Ok(())
     }
 
-    /// The pinned identity, unless a configured one replaces it.
-    fn pinned(&self) -> Option<ClusterIdentity> {
-        self.pinned
-            .get()
-            .copied()
-            .filter(|_| !self.attempts.nodes.has_identity())
+    /// The pinned identity for a request with a key. Empty if there is none, or a configured one replaces it.
+    pub(crate) fn pinned_identity(&self) -> String {
+        let pinned = self.pinned.get().filter(|_| !self.attempts.nodes.has_identity());
+        pinned.map_or(String::new(), ToString::to_string)
+    }
+
+    pub(crate) fn options(&self) -> &ClientOptions {
+        &self.options
     }
 
     /// The requested voting timeout in milliseconds; 0 selects the cluster's default.
@@ -519,7 +512,7 @@ impl Client {
     }
 }
 
-fn begin_span(name: &'static str, transaction: Option<TransactionId>) -> Span {
+pub(crate) fn begin_span(name: &'static str, transaction: Option<TransactionId>) -> Span {
     let caller = Span::current();
     match &transaction {
         Some(transaction) => caller.child(name, SpanKind::Client, &[("transaction", transaction)]),

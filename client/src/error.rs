@@ -83,6 +83,20 @@ pub enum SubmitError {
 }
 
 impl SubmitError {
+    /// The error of a request with a key, which is retried by its key and not by its id.
+    pub(crate) fn under_key(self, key: &IdempotencyKey) -> Self {
+        match self {
+            Self::Unknown {
+                waited, last_error, ..
+            } => Self::KeyUnknown {
+                key: key.clone(),
+                waited,
+                last_error,
+            },
+            other => other,
+        }
+    }
+
     /// True only if this call did not and will not lead to a commit. The transaction will not commit either,
     /// unless an earlier call with the same id or key ended without an answer: see
     /// [`Refused`](Self::Refused).

@@ -105,21 +105,26 @@ mod messages;
 mod new_ids;
 mod node;
 mod nodes;
+mod outcome;
 mod participant_calls;
 mod preference;
 mod retry_failure;
 mod revocations;
+mod transaction;
 mod warnings;
 
 pub use client::{Client, ClientOptions};
 pub use error::{CallError, ClientError, CommitError, Doom, SubmitError};
 pub use interactive::{InteractiveTransaction, TransactionChannel, TransactionLayer};
 pub use messages::Answer;
+pub use outcome::{Committed, Failure, KeyStatus, Outcome, OutputError, Refused};
+pub use transaction::Transaction;
+pub use unanimo_core::attempt::Standing;
 pub use unanimo_core::coordinator::AnswerWhen;
 pub use unanimo_core::table::ClusterIdentity;
 pub use unanimo_core::{
-    AbortReason, ClusterId, Decision, HoldId, IdempotencyKey, KeyError, Members, Operation, ParticipantId,
-    TransactionId,
+    AbortReason, Cause, ClusterId, Decision, HoldId, IdempotencyKey, KeyError, Members, Operation, Output,
+    ParticipantId, Reason, Results, TransactionId, Vote,
 };
 pub use unanimo_proto::ErrorReason;
 pub use unanimo_transport::{Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector};

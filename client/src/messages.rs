@@ -2,7 +2,7 @@
 //! request itself. It never accepts a reply that is malformed, or is about another cluster or transaction.
 
 use tonic::Status;
-use unanimo_core::{ClusterId, Decision, Limits, Members, TransactionId};
+use unanimo_core::{ClusterId, Decision, Limits, Members, Results, TransactionId};
 use unanimo_proto::{ErrorReason, Outcome, operation_branches, transaction_from_wire, v1};
 use unanimo_transport::{TooLarge, check_size};
 
@@ -16,6 +16,8 @@ pub struct Answer {
     pub transaction: TransactionId,
     /// The final outcome.
     pub decision: Decision,
+    /// After a commit, the result of each member that gave one.
+    pub results: Results,
     /// The members that may not have applied the commit yet, so that a read there may miss it. Usually empty:
     /// it names members that have not reported within a second. They apply the commit when they are back, and
     /// hold its locks until then.
@@ -32,6 +34,7 @@ impl Answer {
         members: impl FnOnce() -> Members,
     ) -> Result<Self, Status> {
         let reported = outcome.as_ref().map_or(Ok(None), v1::Outcome::unapplied);
+        let results = outcome.as_ref().map_or(Ok(Results::new()), v1::Outcome::results);
         let Outcome(decision) = Outcome::try_from(outcome).map_err(malformed)?;
         let unapplied = match decision {
             Decision::Commit => reported.map_err(malformed)?.unwrap_or_else(members),
@@ -40,9 +43,17 @@ impl Answer {
         Ok(Self {
             transaction,
             decision,
+            results: results.map_err(malformed)?,
             unapplied,
         })
     }
+}
+
+pub(crate) fn members_of(request: &v1::SubmitRequest) -> Members {
+    let branches = request.branches.iter();
+    branches
+        .filter_map(|branch| branch.participant.parse().ok())
+        .collect()
 }
 
 pub(crate) fn check_cluster(expected: &ClusterId, claimed: &str) -> Result<(), Status> {

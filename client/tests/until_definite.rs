@@ -108,6 +108,7 @@ impl Coordinator for ScriptedCoordinator {
             transaction,
             outcome,
             voting_timeout_ms: 0,
+            key_state: None,
         };
         match answer {
             Answer::Decide(decision) => Ok(Response::new(reply(
@@ -155,6 +156,7 @@ impl Coordinator for ScriptedCoordinator {
                 transaction: request.into_inner().transaction,
                 outcome: Some(Outcome(decision).into()),
                 voting_timeout_ms: 0,
+                key_state: None,
             })),
             Answer::Fail(status) => Err(status),
             Answer::CommitAfter(_) | Answer::Hang | Answer::WrongTransaction | Answer::NoOutcome => {
@@ -175,6 +177,7 @@ impl Coordinator for ScriptedCoordinator {
             cluster: "test".to_owned(),
             transaction,
             outcome: Some(Outcome(Decision::Abort(AbortReason::Requested)).into()),
+            key_state: None,
         }))
     }
 
@@ -192,6 +195,7 @@ impl Coordinator for ScriptedCoordinator {
             cluster: "test".to_owned(),
             transaction: request.into_inner().transaction,
             known: Some(known),
+            key_state: None,
         }))
     }
 

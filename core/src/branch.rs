@@ -71,10 +71,11 @@ pub use messages::{
 pub use phase::{Finish, Phase, Work};
 
 use crate::mutants::{self, Mutant};
+use crate::reason::{ABORTED, EXPIRED, NEVER_SAW, OTHER_REQUEST, SUPERSEDED, TOO_LATE};
 use crate::record::Contradiction;
-use crate::vote::{ABORTED, EXPIRED, NEVER_SAW, OTHER_REQUEST, SUPERSEDED, TOO_LATE};
 use crate::{
-    Decision, IgnoreReason, Prepared, Record, RequestHash, Timestamp, TransactionId, Violation, Vote,
+    Decision, IgnoreReason, Output, Prepared, Reason, Record, RequestHash, Timestamp, TransactionId,
+    Violation, Vote,
 };
 
 /// The state machine of one transaction at one participant.
@@ -228,10 +229,8 @@ impl Branch {
 
 type Transition = (Phase, BranchEffects);
 
-fn no(reason: &str) -> Vote {
-    Vote::No {
-        reason: reason.to_owned(),
-    }
+fn no(reason: impl Into<Reason>) -> Vote {
+    reason.into().into()
 }
 
 fn ignore(phase: Phase, why: IgnoreReason) -> Transition {
@@ -244,25 +243,21 @@ fn refuse(phase: Phase, violation: Violation) -> Transition {
 
 /// Ends the branch with a tombstone. The effects `then` follow without waiting for the tombstone to be
 /// durable (R4).
-fn finish_aborted(transaction: TransactionId, reason: &str, then: BranchEffects) -> Transition {
+fn finish_aborted(transaction: TransactionId, reason: impl Into<Reason>, then: BranchEffects) -> Transition {
+    let reason = reason.into();
     let record = Record::Aborted {
         transaction,
-        reason: reason.to_owned(),
+        reason: reason.clone(),
     };
     let mut effects = smallvec![BranchEffect::RecordUnforced(record)];
     effects.extend(then);
-    (
-        Phase::Finished(Finish::Aborted {
-            reason: reason.to_owned(),
-        }),
-        effects,
-    )
+    (Phase::Finished(Finish::Aborted { reason }), effects)
 }
 
 /// Emits the effects `then`, followed by a request to the resource manager to release its locks.
-fn release_locks(redo: Bytes, reason: &str, mut then: BranchEffects) -> Transition {
+fn release_locks(redo: Bytes, reason: impl Into<Reason>, mut then: BranchEffects) -> Transition {
     then.push(BranchEffect::Abort { redo: redo.clone() });
-    let reason = reason.to_owned();
+    let reason = reason.into();
     (Phase::Aborting { redo, reason }, then)
 }
 
@@ -302,8 +297,15 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
         Phase::Promising(first) if same(&first.request_hash) => {
             ignore(Phase::Promising(first), IgnoreReason::AlreadyPreparing)
         }
-        Phase::Prepared(first) if same(&first.request_hash) => answer(Phase::Prepared(first), Vote::Yes),
-        Phase::Committing(first) if same(&first.request_hash) => answer(Phase::Committing(first), Vote::Yes),
+        Phase::Prepared(first) if same(&first.request_hash) => {
+            let vote = first.vote();
+            answer(Phase::Prepared(first), vote)
+        }
+        Phase::Committing(first) if same(&first.request_hash) => {
+            let vote = first.vote();
+            answer(Phase::Committing(first), vote)
+        }
+        // The commit is recorded with the result, so this Yes comes too late to count.
         Phase::Recording { request_hash } if same(&request_hash) => {
             answer(Phase::Recording { request_hash }, Vote::Yes)
         }
@@ -316,15 +318,15 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
         // An abort applies to every request under the id.
         Phase::Cancelling => answer(Phase::Cancelling, no(ABORTED)),
         Phase::Interrupted { done, reason } => {
-            let vote = no(&reason);
+            let vote = no(reason.clone());
             answer(Phase::Interrupted { done, reason }, vote)
         }
         Phase::Aborting { redo, reason } => {
-            let vote = no(&reason);
+            let vote = no(reason.clone());
             answer(Phase::Aborting { redo, reason }, vote)
         }
         Phase::Finished(Finish::Aborted { reason }) => {
-            let vote = no(&reason);
+            let vote = no(reason.clone());
             answer(Phase::Finished(Finish::Aborted { reason }), vote)
         }
         Phase::Preparing(_)
@@ -337,20 +339,20 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
 }
 
 /// Records the promise. The vote is sent once the record is durable (R3).
-fn promise(transaction: TransactionId, request: PrepareRequest, redo: Bytes, now: Timestamp) -> Transition {
-    let prepared = request.into_promise(redo, now);
-    let record = Record::Prepared(transaction, prepared.clone());
-    (
-        Phase::Promising(prepared),
-        smallvec![BranchEffect::Record(record)],
-    )
+fn promise(transaction: TransactionId, prepared: Prepared) -> Transition {
+    let mut recorded = prepared.clone();
+    if mutants::is_on(Mutant::M46) {
+        recorded.result = None;
+    }
+    let record = BranchEffect::Record(Record::Prepared(transaction, recorded));
+    (Phase::Promising(prepared), smallvec![record])
 }
 
-/// The vote if the shared journal already has a promise or commit under this id: Yes only if that record is
+/// The vote if the shared journal already has a promise or commit under this id: `yes` only if that record is
 /// for the same request (R12).
-fn shared_yes(request: &PrepareRequest, found: RequestHash) -> Vote {
+fn shared_yes(request: &PrepareRequest, found: RequestHash, yes: Vote) -> Vote {
     match request.request_hash == found {
-        true => Vote::Yes,
+        true => yes,
         false => no(OTHER_REQUEST),
     }
 }
@@ -371,15 +373,18 @@ fn handle_resolution(
             resolution,
         ) => join::handle_resolution(transaction, *request, (done, receipt), resolution, now),
         (Phase::Interrupted { done, reason }, resolution) => {
-            join::handle_interrupted_resolution(transaction, done, &reason, resolution)
+            join::handle_interrupted_resolution(transaction, done, reason, resolution)
         }
-        (Phase::Preparing(request), Resolution::Yes { redo }) => {
+        (Phase::Preparing(request), Resolution::Yes { redo, result }) => {
             if now >= request.deadline {
                 // No Yes was sent, so the branch may still abort, which is cheaper than keeping the locks
                 // until the decision.
                 return release_locks(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
             }
-            promise(transaction, request, redo, now)
+            match Output::check_size(result.as_ref().map_or(0, |result| result.as_bytes().len())) {
+                Ok(()) => promise(transaction, request.into_promise(redo, result, now)),
+                Err(reason) => release_locks(redo, reason.clone(), smallvec![BranchEffect::Vote(no(reason))]),
+            }
         }
         (Phase::Preparing(request), Resolution::ReadOnly) => {
             let finish = Finish::ReadOnly {
@@ -391,21 +396,23 @@ fn handle_resolution(
             )
         }
         (Phase::Preparing(_), Resolution::No { reason }) => {
-            let vote = BranchEffect::Vote(no(&reason));
-            finish_aborted(transaction, &reason, smallvec![vote])
+            let vote = BranchEffect::Vote(no(reason.clone()));
+            finish_aborted(transaction, reason, smallvec![vote])
         }
-        (Phase::Preparing(_), Resolution::NoWithLocks { reason, redo }) => {
-            release_locks(redo, &reason, smallvec![BranchEffect::Vote(no(&reason))])
-        }
+        (Phase::Preparing(_), Resolution::NoWithLocks { reason, redo }) => release_locks(
+            redo,
+            reason.clone(),
+            smallvec![BranchEffect::Vote(no(reason.clone()))],
+        ),
         (Phase::Preparing(request), Resolution::Promised(promise)) => {
-            let vote = shared_yes(&request, promise.prepared.request_hash);
+            let vote = shared_yes(&request, promise.prepared.request_hash, promise.prepared.vote());
             (
                 Phase::Prepared(promise.prepared),
                 smallvec![BranchEffect::Vote(vote)],
             )
         }
         (Phase::Preparing(request), Resolution::Committed { request_hash }) => {
-            let vote = shared_yes(&request, request_hash);
+            let vote = shared_yes(&request, request_hash, Vote::Yes);
             let finish = Finish::Committed { request_hash };
             (Phase::Finished(finish), smallvec![BranchEffect::Vote(vote)])
         }
@@ -418,7 +425,7 @@ fn handle_resolution(
             Violation::AbortOfCommitted,
         ),
         // The locks must be released before the Abort is acknowledged.
-        (Phase::Cancelling, Resolution::Yes { redo } | Resolution::NoWithLocks { redo, .. }) => {
+        (Phase::Cancelling, Resolution::Yes { redo, .. } | Resolution::NoWithLocks { redo, .. }) => {
             release_locks(redo, ABORTED, BranchEffects::new())
         }
         (Phase::Cancelling, Resolution::ReadOnly | Resolution::No { .. }) => {
@@ -446,10 +453,10 @@ fn handle_resolution(
 fn handle_recorded(phase: Phase) -> Transition {
     match phase {
         // The promise is durable, so the vote may be sent (R3).
-        Phase::Promising(prepared) => (
-            Phase::Prepared(prepared),
-            smallvec![BranchEffect::Vote(Vote::Yes)],
-        ),
+        Phase::Promising(prepared) => {
+            let vote = BranchEffect::Vote(prepared.vote());
+            (Phase::Prepared(prepared), smallvec![vote])
+        }
         Phase::Recording { request_hash } => (
             Phase::Finished(Finish::Committed { request_hash }),
             smallvec![BranchEffect::Acknowledge],
@@ -574,7 +581,7 @@ fn handle_applied(transaction: TransactionId, phase: Phase) -> Transition {
             )
         }
         Phase::Aborting { reason, .. } => {
-            finish_aborted(transaction, &reason, smallvec![BranchEffect::Acknowledge])
+            finish_aborted(transaction, reason, smallvec![BranchEffect::Acknowledge])
         }
         phase @ (Phase::Unknown
         | Phase::Joining { .. }

@@ -46,7 +46,8 @@
 //!
 //! An initiator that cannot store an id sends an idempotency key. The leader [binds](bind_key) the key to an
 //! id in the table before it contacts any member, so every later leader finds the only transaction that may
-//! have been started under the key.
+//! have been started under the key. After an abort that is no refusal, the key may pass to [another
+//! attempt](crate::attempt).
 //!
 //! # R14: bounded everything
 //!
@@ -74,7 +75,9 @@ pub use commit::{
     AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit, outcome,
     recorded_answer,
 };
-pub use idempotency_key::{KeyStep, bind_key, resolve_key};
+pub use idempotency_key::{
+    ClientKey, KeyQueryStep, KeyResolution, KeyStep, KeyedRequest, bind_key, query_key, resolve_key,
+};
 pub use inquiry::{InquiryStep, check_inquirer, inquire, known_decision};
 pub use lost_decision::{InquiredRequest, ResolveStep, check_decision, may_have_lost, resolve};
 pub use new_id::{IdClocks, ReplicationLag};

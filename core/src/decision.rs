@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Members, ParticipantId};
+use crate::{Cause, Members, ParticipantId, Reason};
 
 /// The irrevocable outcome of a transaction. It exists once its record in the decision table is durable on a
 /// quorum (R1, R2).
@@ -38,8 +38,8 @@ impl fmt::Display for Decision {
     }
 }
 
-/// Why a transaction was aborted, for the initiator. The only rule that depends on it is
-/// [`check_decision`](crate::coordinator::check_decision).
+/// Why a transaction was aborted, for the initiator. Its [cause](Self::cause) says whether another attempt
+/// is worthwhile.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AbortReason {
     /// A member voted No.
@@ -47,7 +47,7 @@ pub enum AbortReason {
         /// The member whose No caused the abort.
         participant: ParticipantId,
         /// The reason of its resource manager, for example "insufficient funds".
-        reason: String,
+        reason: Reason,
     },
     /// The voting deadline passed without the votes of these members.
     DeadlinePassed {
@@ -61,21 +61,21 @@ pub enum AbortReason {
     Presumed,
 }
 
-/// Prefix that marks the reason of a No as transient: the same operation may succeed later.
-pub const BUSY: &str = "busy:";
-
 impl AbortReason {
-    /// Whether the same request may succeed later, as a new transaction with a new idempotency key: a member
-    /// was unreachable, slow or [`BUSY`], and none has refused its operation.
-    pub fn may_succeed_later(&self) -> bool {
+    /// The cause of the abort, on which programs act.
+    pub fn cause(&self) -> Cause {
         match self {
-            Self::VotedNo { reason, .. } => {
-                reason.starts_with(BUSY) || reason == "busy" || crate::vote::is_transient(reason)
-            }
-            Self::DeadlinePassed { .. } => true,
-            // The abort was requested, or its cause is unknown.
-            Self::Requested | Self::Presumed => false,
+            Self::VotedNo { reason, .. } => reason.cause(),
+            Self::DeadlinePassed { .. } => Cause::Deadline,
+            Self::Requested => Cause::Requested,
+            Self::Presumed => Cause::OtherRequest,
         }
+    }
+
+    /// Whether the same request may succeed as a new transaction, because the cause [may
+    /// pass](Cause::may_pass).
+    pub fn may_succeed_later(&self) -> bool {
+        self.cause().may_pass()
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
     fn only_transient_aborts_may_succeed_later() {
         let voted_no = |reason: &str| AbortReason::VotedNo {
             participant: "bank".parse().unwrap(),
-            reason: reason.to_owned(),
+            reason: reason.into(),
         };
         for reason in [
             "busy",

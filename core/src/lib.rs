@@ -43,7 +43,7 @@
 //! | R9 | Every message may be late, lost, repeated or reordered. | [`branch`], [`transaction`] |
 //! | R10 | Fail stop: a process exits after a failed write. | [`participant`] |
 //! | R11 | Identity checks and fencing: an old copy of data is refused. | [`registration`], [`succession`] |
-//! | R12 | Idempotent initiators: a repeated request has the same outcome. | [`coordinator`] |
+//! | R12 | Idempotent initiators: a repeated request has the same outcome. | [`coordinator`], [`attempt`] |
 //! | R13 | Definite answers: an error says whether the outcome is unknown. | [`CallEnd`] |
 //! | R14 | Bounded everything: beyond a limit, callers are refused. | [`coordinator`], [`Limits`] |
 //!
@@ -91,6 +91,7 @@
 //! the resource managers.
 
 pub mod access;
+pub mod attempt;
 mod backoff;
 pub mod branch;
 mod call_end;
@@ -101,6 +102,7 @@ mod hold;
 pub mod mutants;
 pub mod participant;
 mod promise;
+mod reason;
 mod record;
 pub mod registration;
 pub mod succession;
@@ -116,9 +118,10 @@ pub use branch::{
     PrepareRequest, Resolution, SharedPromise, Work,
 };
 pub use call_end::{CallEnd, EarlierCall, LastRefusal, Reach};
-pub use decision::{AbortReason, BUSY, Decision, IgnoreReason, Violation};
+pub use decision::{AbortReason, Decision, IgnoreReason, Violation};
 pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};
+pub use reason::{BUSY, CLOSED, Cause, Reason};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{causes, error_chain, panic_text, with_causes};
@@ -131,6 +134,7 @@ pub use values::id::{
 };
 pub use values::key::{IdempotencyKey, KeyError};
 pub use values::members::Members;
+pub use values::output::{Output, Results};
 pub use values::receipt::{CallNumber, CallNumberError, OperationId, Receipt, Receipts};
 pub use values::request::{Limits, Operation, Request, RequestError};
 pub use values::time::Timestamp;

@@ -53,6 +53,10 @@ pub enum Mutant {
     M40,
     M41,
     M42,
+    M43,
+    M44,
+    M45,
+    M46,
     F1,
     F2,
     F3,
@@ -88,7 +92,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 46] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -131,6 +135,10 @@ impl Mutant {
         Self::M40,
         Self::M41,
         Self::M42,
+        Self::M43,
+        Self::M44,
+        Self::M45,
+        Self::M46,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -194,6 +202,10 @@ impl Mutant {
             Self::M40 => "a member reports a commit as applied when the decision arrives",
             Self::M41 => "a Yes is repeated although the database has lost the promise",
             Self::M42 => "a copy of a participant replaces the running original",
+            Self::M43 => "a key passes to the next attempt before the abort of the previous one is recorded",
+            Self::M44 => "a service's refusal is not final for its key",
+            Self::M45 => "a late copy of a request starts another attempt",
+            Self::M46 => "a Prepared record lacks the result",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

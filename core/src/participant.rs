@@ -64,4 +64,3 @@ pub use vote::{WithheldVote, check_shared_vote, repeats_yes, vote_witness, witho
 pub use watermark::{Admission, MAX_AHEAD, RaiseResult, Watermark};
 
 pub use crate::backoff::Backoff;
-pub use crate::vote::CLOSED;

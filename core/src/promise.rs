@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::vote::OTHER_REQUEST;
-use crate::{Members, ParticipantId, Vote};
+use crate::{Cause, Members, ParticipantId, Vote};
 
 /// The state of a promise, which the participant reports in a Yes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,8 +29,10 @@ pub(crate) enum PromiseReport {
 impl PromiseReport {
     pub(crate) fn of(vote: &Vote, state: Option<PromiseState>) -> Self {
         match vote {
-            Vote::No { reason } if reason == OTHER_REQUEST => Self::OtherRequest,
-            Vote::Yes | Vote::ReadOnly | Vote::No { .. } => state.map_or(Self::Absent, Self::State),
+            Vote::No { reason } if reason.cause() == Cause::OtherRequest => Self::OtherRequest,
+            Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly | Vote::No { .. } => {
+                state.map_or(Self::Absent, Self::State)
+            }
         }
     }
 }

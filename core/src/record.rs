@@ -5,7 +5,9 @@ use thiserror::Error;
 
 use crate::mutants::{self, Mutant};
 use crate::table::ClusterIdentity;
-use crate::{ClusterId, Generation, Members, Position, RequestHash, Timestamp, TransactionId};
+use crate::{
+    ClusterId, Generation, Members, Output, Position, Reason, RequestHash, Timestamp, TransactionId, Vote,
+};
 
 /// A promise on disk, with all the data needed to honour it after a restart (R3, R6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,10 +20,19 @@ pub struct Prepared {
     pub request_hash: RequestHash,
     /// Opaque redo data, with which the resource manager commits or aborts, even after a restart.
     pub redo: Bytes,
+    /// The result for the initiator, which every repetition of the Yes carries.
+    pub result: Option<Output>,
     /// End of the voting phase by this participant's clock. A promise outlasts this deadline (R3).
     pub deadline: Timestamp,
     /// Start of the in-doubt time, by this participant's clock.
     pub prepared_at: Timestamp,
+}
+
+impl Prepared {
+    /// The vote that this promise stands for.
+    pub fn vote(&self) -> Vote {
+        Vote::promising(self.result.clone())
+    }
 }
 
 /// A record of a participant's journal.
@@ -70,7 +81,7 @@ pub enum Record {
         /// The transaction whose branch aborted.
         transaction: TransactionId,
         /// The reason for the No to a duplicate Prepare.
-        reason: String,
+        reason: Reason,
     },
 }
 

@@ -59,11 +59,11 @@ use std::convert::Infallible;
 
 use crate::access::SerialNumber;
 use crate::mutants::{self, Mutant};
-use crate::{Members, ParticipantId, Timestamp, TransactionId};
+use crate::{AbortReason, Decision, Members, ParticipantId, Timestamp, TransactionId};
 
 pub use audit::{AUDIT_TRAIL_LENGTH, AuditEntry, AuditId, CommandOutcome};
 pub use binding::{HolderId, KeyBinding, KeySlot};
-pub(crate) use binding::{Lookup, look_up};
+pub(crate) use binding::{Lookup, find_binding, look_up, may_pass_key};
 pub use command::{Change, Command, CommandResult, Proposal};
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
 pub use record::{DecisionRecord, Horizon, Witness};
@@ -128,7 +128,7 @@ pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, Comma
         } => register(view, participant, registration),
         Command::Advance(horizon) => advance(view, *horizon),
         Command::Forget { transactions } => forget(view, transactions),
-        Command::Bind { key, binding } => binding::bind(view, key, binding),
+        Command::Bind { key, binding, after } => binding::bind(view, key, binding, *after),
         Command::Release { keys } => binding::release(view, keys),
         Command::Configure(setting) => configure(view, *setting),
         Command::Unregister { participant } => unregister(view, participant),
@@ -167,8 +167,16 @@ fn decide<V: View>(view: &V, proposal: &Proposal) -> Result<(Vec<Change>, Comman
         return Ok((Vec::new(), CommandResult::Superseded { participants }));
     }
     let mut record = proposal.record();
-    if view.settings()?.is_some() {
+    let settings = view.settings()?;
+    if settings.is_some() {
         record.recorded = horizon.time;
+    }
+    // Replicas of an earlier version drop what they do not know.
+    if settings.is_none_or(|settings| settings.level < Level::ANSWERS) {
+        record.results.clear();
+        if let Decision::Abort(AbortReason::VotedNo { reason, .. }) = &mut record.decision {
+            *reason = reason.text().into();
+        }
     }
     let mut changes = vec![Change::Record(key, record.clone())];
     for (participant, witness) in &proposal.witnesses {

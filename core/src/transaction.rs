@@ -44,7 +44,8 @@ use crate::promise::PromiseReport;
 use crate::table::{Command, DecisionRecord, Proposal, Witness};
 use crate::{
     AbortReason, Decision, IgnoreReason, Members, Operation, ParticipantId, PromiseReports, PromiseState,
-    Receipt, Receipts, Request, RequestHash, Tally, Timestamp, TransactionId, Verdict, Violation, Vote,
+    Receipt, Receipts, Request, RequestHash, Results, Tally, Timestamp, TransactionId, Verdict, Violation,
+    Vote,
 };
 
 /// The phases of a transaction.
@@ -410,7 +411,12 @@ impl Transaction {
             Verdict::Unanimous if mutants::is_on(Mutant::M29) && self.members.len() > 1 => {
                 self.decide(Decision::Abort(AbortReason::Requested), now)
             }
-            Verdict::Unanimous => self.decide(Decision::Commit, now),
+            Verdict::Unanimous => match tally.results() {
+                Err((participant, reason)) if !self.is_committed_by_a_member() => {
+                    self.decide(Decision::Abort(AbortReason::VotedNo { participant, reason }), now)
+                }
+                Ok(_) | Err(_) => self.decide(Decision::Commit, now),
+            },
             Verdict::Refused { .. } if self.reports.is_some() && tally.is_incomplete() => Vec::new(),
             Verdict::Refused { .. } if self.is_committed_by_a_member() => self.decide(Decision::Commit, now),
             Verdict::Refused { participant, reason } => {
@@ -467,6 +473,10 @@ impl Transaction {
             phase => unreachable!("decide called outside the voting phase: {phase:?}"),
         };
         let unacknowledged = tally.decision_recipients();
+        let results = match decision {
+            Decision::Commit => tally.results().unwrap_or_default(),
+            Decision::Abort(_) => Results::new(),
+        };
         self.phase = TransactionPhase::Deciding {
             proposed: decision.clone(),
             tally,
@@ -475,6 +485,7 @@ impl Transaction {
         let proposal = Proposal {
             transaction: self.id,
             decision,
+            results,
             request_hash: self.request_hash,
             members: self.members.clone(),
             unacknowledged,

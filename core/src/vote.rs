@@ -1,10 +1,12 @@
-//! Votes, their tally, and the reasons for a No that come from the protocol and not from a resource manager.
+//! Votes, and their tally.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::Serialize;
+
 use crate::mutants::{self, Mutant};
-use crate::{Members, ParticipantId};
+use crate::{Members, Output, ParticipantId, Reason, Results};
 
 /// The vote of a branch, in the reply to `Prepare`. The services of the database adapters also return one for
 /// each operation.
@@ -13,23 +15,66 @@ pub enum Vote {
     /// Ready to commit. A branch's Yes is a promise: the Prepared record is durable, and only the decision
     /// releases it (R3).
     Yes,
+    /// A Yes with a result for the initiator. The result is part of the promise, so the branch promises even
+    /// if it only read.
+    YesWith(Output),
     /// The branch only read, and takes no part in phase two. Its locks are released, and any changes are
     /// rolled back.
     ReadOnly,
-    /// Refused, permanently (R4). Its changes are rolled back.
+    /// The branch is aborted, permanently (R4). Its changes are rolled back.
     No {
-        /// The reason for the initiator, such as "sold out". The prefix "busy:" means that a retry as a new
-        /// transaction may succeed.
-        reason: String,
+        /// The reason for the initiator.
+        reason: Reason,
     },
 }
 
 impl Vote {
-    /// A No with this reason.
-    pub fn no(reason: impl Into<String>) -> Self {
-        Self::No {
-            reason: reason.into(),
+    /// A Yes with a result, which the initiator gets as JSON if the transaction commits. A result over the
+    /// [limit](Output::MAX_BYTES) makes it a No.
+    pub fn yes(result: impl Serialize) -> Self {
+        Output::json(result).map_or_else(Self::from, Self::YesWith)
+    }
+
+    /// Refuses the operation, and tells the initiator why in a type that both know. The refusal is final for
+    /// the transaction's idempotency key.
+    pub fn refuse(refusal: impl Serialize) -> Self {
+        Reason::refuse(refusal).into()
+    }
+
+    /// Refuses the operation with a text, such as "sold out". A text that begins with "busy:" is short for
+    /// [`busy`](Self::busy).
+    pub fn no(text: impl Into<String>) -> Self {
+        Reason::from(text.into()).into()
+    }
+
+    /// A No because the service cannot do it right now. The initiator tries again.
+    pub fn busy(text: impl fmt::Display) -> Self {
+        Reason::busy(text).into()
+    }
+
+    /// A Yes, with this result if there is one.
+    #[doc(hidden)]
+    pub fn promising(result: Option<Output>) -> Self {
+        result.map_or(Self::Yes, Self::YesWith)
+    }
+
+    /// Whether this is a Yes, with or without a result.
+    pub fn is_yes(&self) -> bool {
+        matches!(self, Self::Yes | Self::YesWith(_))
+    }
+
+    /// The result of a Yes.
+    pub fn result(&self) -> Option<&Output> {
+        match self {
+            Self::YesWith(result) => Some(result),
+            Self::Yes | Self::ReadOnly | Self::No { .. } => None,
         }
+    }
+}
+
+impl From<Reason> for Vote {
+    fn from(reason: Reason) -> Self {
+        Self::No { reason }
     }
 }
 
@@ -37,6 +82,7 @@ impl fmt::Display for Vote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Yes => f.write_str("Yes"),
+            Self::YesWith(result) => write!(f, "Yes({result:?})"),
             Self::ReadOnly => f.write_str("ReadOnly"),
             Self::No { reason } => write!(f, "No({reason})"),
         }
@@ -55,7 +101,7 @@ pub enum Verdict {
         /// The first such member by name.
         participant: ParticipantId,
         /// The reason that the member gave with its No.
-        reason: String,
+        reason: Reason,
     },
 }
 
@@ -91,15 +137,17 @@ impl Tally {
             return false;
         }
         match (&*counted, &vote) {
-            (None, _) | (Some(Vote::Yes | Vote::ReadOnly), Vote::No { .. }) => {
+            (None, _) | (Some(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly), Vote::No { .. }) => {
                 self.missing -= usize::from(counted.is_none());
                 self.refused += usize::from(matches!(vote, Vote::No { .. }));
                 *counted = Some(vote);
                 true
             }
-            (Some(Vote::Yes | Vote::ReadOnly), Vote::Yes | Vote::ReadOnly) | (Some(Vote::No { .. }), _) => {
-                false
-            }
+            (
+                Some(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly),
+                Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly,
+            )
+            | (Some(Vote::No { .. }), _) => false,
         }
     }
 
@@ -122,7 +170,7 @@ impl Tally {
                 participant: participant.clone(),
                 reason: reason.clone(),
             }),
-            Some(Vote::Yes | Vote::ReadOnly) | None => None,
+            Some(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly) | None => None,
         };
         match (self.refused, self.missing) {
             (0, 0) => Verdict::Unanimous,
@@ -137,6 +185,28 @@ impl Tally {
     /// Every member, sorted by name, with its vote if it has one.
     pub fn votes(&self) -> impl Iterator<Item = (&ParticipantId, Option<&Vote>)> {
         self.votes.iter().map(|(member, vote)| (member, vote.as_ref()))
+    }
+
+    /// The results in the votes.
+    ///
+    /// # Errors
+    ///
+    /// Together they exceed the limit (R14). Returns the member with the largest one, and the reason to abort.
+    pub(crate) fn results(&self) -> Result<Results, (ParticipantId, Reason)> {
+        let given = || {
+            self.votes()
+                .filter_map(|(member, vote)| Some((member, vote?.result()?)))
+        };
+        let bytes = |(_, result): &(&ParticipantId, &Output)| result.as_bytes().len();
+        match (
+            Output::check_size(given().map(|one| bytes(&one)).sum()),
+            given().max_by_key(bytes),
+        ) {
+            (Err(reason), Some((largest, _))) => Err((largest.clone(), reason)),
+            _ => Ok(given()
+                .map(|(member, result)| (member.clone(), result.clone()))
+                .collect()),
+        }
     }
 
     /// Whether any member has yet to vote.
@@ -156,7 +226,7 @@ impl Tally {
     /// The members that must get the decision, because they may have promised: all except those that voted No
     /// or ReadOnly. A member without a vote may have promised, too.
     pub(crate) fn decision_recipients(&self) -> Members {
-        let may_have_promised = |vote: &Option<Vote>| matches!(vote, None | Some(Vote::Yes));
+        let may_have_promised = |vote: &Option<Vote>| vote.as_ref().is_none_or(Vote::is_yes);
         if self.votes.values().all(may_have_promised) {
             // Returns the shared list, which has a fast path for comparisons by pointer.
             return self.members.clone();
@@ -169,26 +239,6 @@ impl Tally {
     }
 }
 
-// The reasons for a No that the protocol itself gives.
-pub(crate) const ABORTED: &str = "the transaction is aborted";
-pub(crate) const NEVER_SAW: &str = "this participant never saw its operation";
-pub(crate) const TOO_LATE: &str = "the deadline passed before the participant could promise";
-pub(crate) const EXPIRED: &str =
-    "the deadline passed before the commit was requested, or the participant shut down";
-pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
-pub(crate) const PROMISE_LOST: &str = "the participant's database no longer has the promise";
-/// Why a shared journal refuses to promise a closed transaction.
-pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
-pub(crate) const OTHER_WORK: &str =
-    "the vote was requested without a receipt of exactly the calls that this participant holds";
-/// Part of the protocol: a cluster that replaces a lost one recognises this text.
-pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
-
-/// Whether a No with this reason is transient, so that the same operation may succeed later.
-pub(crate) fn is_transient(reason: &str) -> bool {
-    [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, OTHER_WORK, PROMISE_LOST].contains(&reason)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -199,7 +249,7 @@ mod tests {
 
     fn no(reason: &str) -> Vote {
         Vote::No {
-            reason: reason.to_owned(),
+            reason: reason.into(),
         }
     }
 
@@ -207,7 +257,7 @@ mod tests {
     fn the_verdict_follows_the_votes() {
         let refused = |who: &str| Verdict::Refused {
             participant: participant(who),
-            reason: "x".to_owned(),
+            reason: "x".into(),
         };
         let cases: Vec<(Vec<(&str, Vote)>, Verdict)> = vec![
             (vec![], Verdict::Pending),

@@ -23,7 +23,7 @@ fn in_doubt() -> Branch {
     let redo = Bytes::from_static(b"redo");
     let branch = Branch::unknown(TransactionId::new(NOW, 0));
     let (branch, _) = branch.step(BranchInput::Prepare(prepare), NOW);
-    let (branch, _) = branch.step(BranchInput::Resolved(Resolution::Yes { redo }), NOW);
+    let (branch, _) = branch.step(BranchInput::Resolved(Resolution::Yes { redo, result: None }), NOW);
     let (branch, _) = branch.step(BranchInput::Recorded, NOW);
     assert!(branch.in_doubt().is_some());
     branch

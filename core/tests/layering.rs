@@ -48,7 +48,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
 const TOP_LEVEL_FOLDERS: [&str; 3] = ["examples", "jepsen-style-tests", "testing"];
 
 /// The external dependencies of `core`. None of them has a clock, IO or randomness.
-const CORE_DEPENDENCIES: [&str; 4] = ["bytes", "sha2", "smallvec", "thiserror"];
+const CORE_DEPENDENCIES: [&str; 6] = ["bytes", "serde", "serde_json", "sha2", "smallvec", "thiserror"];
 
 /// The one import from `std::net` that `core` may have: these address types do no IO.
 const ADDRESS_TYPES: &str = "use std::net::{IpAddr, Ipv6Addr};";

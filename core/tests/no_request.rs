@@ -32,6 +32,7 @@ fn record_abort(member: &str, table: &mut DecisionTable) -> DecisionRecord {
         members,
         witnesses: BTreeMap::new(),
         decided_at: NOW,
+        results: Default::default(),
     }));
     let CommandResult::Decided(record) = applied else {
         panic!("{applied:?}")

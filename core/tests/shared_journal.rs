@@ -33,7 +33,7 @@ fn preparing() -> Branch {
 
 fn promised(request_hash: RequestHash) -> BranchInput {
     BranchInput::Resolved(Resolution::Promised(Box::new(SharedPromise {
-        prepared: request(request_hash).into_promise(Bytes::new(), NOW),
+        prepared: request(request_hash).into_promise(Bytes::new(), None, NOW),
         witness: Witness::default(),
         identity: None,
     })))

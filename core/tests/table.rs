@@ -49,6 +49,7 @@ fn decide(number: u8, decision: Decision) -> Proposal {
         unacknowledged: members(&[1, 2]),
         witnesses: BTreeMap::new(),
         decided_at: Timestamp::from_unix_ms(7),
+        results: Default::default(),
     }
 }
 
@@ -78,6 +79,7 @@ fn bind(key: &str, number: u8, request: u8) -> Command {
     Command::Bind {
         key: IdempotencyKey::new(key).unwrap(),
         binding: binding(number, request),
+        after: None,
     }
 }
 
@@ -88,6 +90,7 @@ fn binding(number: u8, request: u8) -> KeyBinding {
         owner: None,
         holder: None,
         others: BTreeSet::new(),
+        attempt: Default::default(),
     }
 }
 
@@ -96,6 +99,7 @@ fn bind_as(client: &str, key: &str, number: u8, request: u8) -> Command {
     Command::Bind {
         key: IdempotencyKey::new(key).unwrap(),
         binding: owned(client, number, request),
+        after: None,
     }
 }
 
@@ -148,6 +152,7 @@ fn the_first_applied_decision_wins_and_later_proposals_return_it() {
         unacknowledged: members(&[1, 2]),
         decided_at: Timestamp::from_unix_ms(7),
         recorded: Timestamp::default(),
+        results: Default::default(),
     };
     let mut other_request = decide(1, abort.clone());
     other_request.request_hash = hash(9);
@@ -545,7 +550,15 @@ fn the_holder_of_a_certificate_binds_a_key_once_under_any_name() {
             ..owned(name, number, 0)
         };
         let key = IdempotencyKey::new("k").unwrap();
-        try_bind(table, &Command::Bind { key, binding }).transaction
+        try_bind(
+            table,
+            &Command::Bind {
+                key,
+                binding,
+                after: None,
+            },
+        )
+        .transaction
     };
     let mut table = applied(&DecisionTable::new(), &[at_level(Level::KEY_HOLDERS)]);
     // The first holder has the shared slot, and the second one a slot of its own.
@@ -657,10 +670,12 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
             owner: None,
             holder: None,
             others: BTreeSet::new(),
+            attempt: Default::default(),
         };
         let bind = Command::Bind {
             key,
             binding: binding.clone(),
+            after: None,
         };
         assert_eq!(table.apply(&bind), CommandResult::Bound(binding.clone()));
         table.apply(&Command::Decide(proposal.clone()));
@@ -671,6 +686,7 @@ fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id
         let again = Command::Bind {
             key: IdempotencyKey::new("invoice 4711").unwrap(),
             binding: other,
+            after: None,
         };
         for seconds in [1010, 1000 + whole - 1] {
             table.apply(&advance(seconds, WINDOW));
@@ -806,6 +822,7 @@ fn commands() -> impl Strategy<Value = Command> {
             members,
             witnesses,
             decided_at: Timestamp::from_unix_ms(7),
+            results: Default::default(),
         });
     prop_oneof![
         proposal.prop_map(Command::Decide),

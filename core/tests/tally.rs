@@ -19,7 +19,7 @@ fn votes() -> impl Strategy<Value = Vec<(usize, Vote)>> {
     let vote = prop_oneof![
         6 => Just(Vote::Yes),
         2 => Just(Vote::ReadOnly),
-        1 => Just(Vote::No { reason: reason() }),
+        1 => Just(Vote::No { reason: reason().into() }),
     ];
     vec((0..MEMBERS, vote), 0..12)
 }

@@ -276,7 +276,7 @@ pub enum JoinError {
     #[error("{reason}")]
     Refused {
         /// Why the operation was refused.
-        reason: String,
+        reason: unanimo_core::Reason,
     },
     /// Another operation of the transaction is running here; nothing was changed. Run a transaction's
     /// operations one at a time.

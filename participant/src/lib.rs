@@ -178,7 +178,7 @@ pub use resource_manager::{
 };
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use statistics::{InDoubtTimes, Statistics};
-pub use unanimo_core::{ClusterId, ParticipantId, TransactionId};
+pub use unanimo_core::{Cause, ClusterId, Output, ParticipantId, Reason, TransactionId};
 pub use unanimo_journal::DiskExecutor;
 pub use unanimo_proto::{BadContext, Context};
 pub use unanimo_transport::{Credentials, CredentialsError, Peer};

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-use unanimo_core::{BranchInput, ClusterId, Generation, ParticipantId, TransactionId, Vote};
+use unanimo_core::{BranchInput, ClusterId, Generation, ParticipantId, TransactionId};
 use unanimo_proto::identity::{IdentityHeader, add_cluster_identity};
 use unanimo_proto::v1::GetBranchRequest;
 use unanimo_proto::v1::branch_status::State;
@@ -144,7 +144,7 @@ impl Peers {
         match answered {
             Ok(Ok(answer)) => match answer.reply {
                 ParticipantReply::Voted(vote) => Some(PeerAnswer::Voted(PrepareVote {
-                    holder: (vote.vote == Vote::Yes).then(|| address.to_owned()),
+                    holder: vote.vote.is_yes().then(|| address.to_owned()),
                     ..vote
                 })),
                 ParticipantReply::Aborted => Some(PeerAnswer::Acknowledged),

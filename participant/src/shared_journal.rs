@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use unanimo_core::participant::CLOSED;
+pub use unanimo_core::CLOSED;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, TransactionId};
 

@@ -51,9 +51,10 @@ pub use convert::{
     NumberedMessage, Outcome, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
     PrepareMessage, PrepareVote, RegisterMessage, RegistrationReceipt, answers_from_wire, answers_to_wire,
     audit_entry_to_wire, calls_from_wire, calls_to_wire, check_cluster, decode_members, encode_members,
-    encode_names, error_from_wire, error_to_wire, known_members, malformed_answer, members_from_wire,
-    members_to_wire, operation_branches, receipts_from_wire, receipts_to_wire, trace_from_wire,
-    trace_to_wire, transaction_from_wire, whole_milliseconds,
+    encode_names, error_from_wire, error_to_wire, initiator_vote_from_wire, initiator_vote_to_wire,
+    known_members, malformed_answer, members_from_wire, members_to_wire, operation_branches,
+    receipts_from_wire, receipts_to_wire, trace_from_wire, trace_to_wire, transaction_from_wire,
+    whole_milliseconds,
 };
 pub use error::{
     ErrorReason, definite, describe, forbidden, is_tls_required, reason_of, refusal, refused, retry_after,

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use thiserror::Error;
+use unanimo_core::attempt::Attempt;
 use unanimo_core::table::{
     Addresses, Command, DecisionRecord, HolderId, Horizon, KeyBinding, KeySlot, Proposal, RegistryEntry,
     Witness,
@@ -20,11 +21,16 @@ use unanimo_core::{
     TransactionId,
 };
 
+use crate::convert::outputs::{
+    initiator_vote_from_wire, initiator_vote_to_wire, reason_of_parts, results_from_wire, results_to_wire,
+    stored_cause, value_to_wire,
+};
 use crate::convert::{
     addresses_to_wire, decode_names, encode_keys, encode_members, hash_from_wire, hash_to_wire,
     members_to_wire, names_from_wire, participant_from_wire,
 };
-use crate::{MalformedMessage, internal as disk};
+use crate::v1::prepare_reply::No;
+use crate::{MalformedMessage, internal as disk, v1};
 use administration::{audit_entry_from_disk, audit_entry_to_disk, revocation_from_disk, revocation_to_disk};
 pub use administration::{
     decode_audit_entry, decode_revocation, encode_audit_entry, encode_revocation, settings_from_disk,
@@ -82,7 +88,9 @@ fn decision_to_disk(decision: &Decision) -> disk::Decision {
             let reason = match reason {
                 AbortReason::VotedNo { participant, reason } => Reason::VotedNo(VotedNo {
                     participant: participant.as_str().into(),
-                    reason: reason.clone(),
+                    reason: reason.to_string(),
+                    cause: stored_cause(reason),
+                    value: value_to_wire(reason),
                 }),
                 AbortReason::DeadlinePassed { missing } => Reason::DeadlinePassed(DeadlinePassed {
                     missing: members_to_wire(missing),
@@ -108,7 +116,7 @@ fn decision_from_disk(decision: Option<disk::Decision>) -> Result<Decision, Malf
     Ok(Decision::Abort(match abort.reason.ok_or(missing("reason"))? {
         Reason::VotedNo(no) => AbortReason::VotedNo {
             participant: participant_from_wire(&no.participant)?,
-            reason: no.reason,
+            reason: reason_of_parts(no.reason, no.cause, no.value),
         },
         Reason::DeadlinePassed(passed) => AbortReason::DeadlinePassed {
             missing: names_from_wire("missing", &passed.missing)?,
@@ -122,6 +130,7 @@ fn decision_from_disk(decision: Option<disk::Decision>) -> Result<Decision, Malf
 pub fn encode_decision_record(record: &DecisionRecord) -> Vec<u8> {
     disk::DecisionRecord {
         decision: Some(decision_to_disk(&record.decision)),
+        results: results_to_wire(&record.results),
         request_hash: hash_to_wire(record.request_hash),
         members: Some(encode_members(&record.members)),
         unacknowledged: Some(encode_members(&record.unacknowledged)),
@@ -136,6 +145,7 @@ pub fn decode_decision_record(bytes: &[u8]) -> Result<DecisionRecord, Unreadable
     let record = disk::DecisionRecord::decode(bytes)?;
     Ok(DecisionRecord {
         decision: decision_from_disk(record.decision)?,
+        results: results_from_wire(record.results)?,
         request_hash: hash_from_wire(&record.request_hash)?,
         members: decode_names("members", record.members.as_ref())?,
         unacknowledged: decode_names("unacknowledged", record.unacknowledged.as_ref())?,
@@ -224,10 +234,48 @@ fn holder_from_disk(bytes: &[u8]) -> Result<Option<HolderId>, MalformedMessage> 
     }
 }
 
+fn attempt_to_disk(attempt: &Attempt) -> Option<disk::binding::Attempt> {
+    use disk::binding::{Attempt as Kind, Interactive, OneShot, Refusal};
+    match attempt {
+        Attempt::Only => None,
+        Attempt::OneShot => Some(Kind::OneShot(OneShot {})),
+        Attempt::Interactive { members, vote } => {
+            let (result, refusal) = initiator_vote_to_wire(vote);
+            let refusal = refusal.map(|No { reason, value, .. }| Refusal { reason, value });
+            let members = Some(encode_members(members));
+            Some(Kind::Interactive(Interactive {
+                members,
+                result,
+                refusal,
+            }))
+        }
+    }
+}
+
+fn attempt_from_disk(attempt: Option<disk::binding::Attempt>) -> Result<Attempt, MalformedMessage> {
+    use disk::binding::Attempt as Kind;
+    Ok(match attempt {
+        None => Attempt::Only,
+        Some(Kind::OneShot(_)) => Attempt::OneShot,
+        Some(Kind::Interactive(interactive)) => Attempt::Interactive {
+            members: decode_names("members", interactive.members.as_ref())?,
+            vote: initiator_vote_from_wire(
+                interactive.result,
+                interactive.refusal.map(|refusal| No {
+                    reason: refusal.reason,
+                    cause: v1::Cause::Refused.into(),
+                    value: refusal.value,
+                }),
+            ),
+        },
+    })
+}
+
 fn binding_to_disk(binding: &KeyBinding) -> disk::Binding {
     disk::Binding {
         transaction: transaction_to_disk(binding.transaction),
         request_hash: hash_to_wire(binding.request_hash),
+        attempt: attempt_to_disk(&binding.attempt),
         owner: client_to_disk(binding.owner.as_ref()),
         holder: binding
             .holder
@@ -241,6 +289,7 @@ fn binding_from_disk(binding: &disk::Binding) -> Result<KeyBinding, MalformedMes
     Ok(KeyBinding {
         transaction: transaction_from_disk(&binding.transaction)?,
         request_hash: hash_from_wire(&binding.request_hash)?,
+        attempt: attempt_from_disk(binding.attempt.clone())?,
         owner: client_from_disk(&binding.owner)?,
         holder: holder_from_disk(&binding.holder)?,
         others: binding
@@ -323,6 +372,7 @@ fn command_to_disk(command: &Command) -> disk::Command {
         Command::Decide(proposal) => Kind::Decide(Decide {
             transaction: transaction_to_disk(proposal.transaction),
             decision: Some(decision_to_disk(&proposal.decision)),
+            results: results_to_wire(&proposal.results),
             request_hash: hash_to_wire(proposal.request_hash),
             members: Some(encode_members(&proposal.members)),
             unacknowledged: Some(encode_members(&proposal.unacknowledged)),
@@ -349,7 +399,8 @@ fn command_to_disk(command: &Command) -> disk::Command {
         Command::Forget { transactions } => Kind::Forget(Forget {
             transactions: transactions_to_disk(transactions),
         }),
-        Command::Bind { key, binding } => Kind::Bind(Bind {
+        Command::Bind { key, binding, after } => Kind::Bind(Bind {
+            after: after.map(transaction_to_disk).unwrap_or_default(),
             key: key.as_str().into(),
             binding: Some(binding_to_disk(binding)),
         }),
@@ -379,6 +430,7 @@ fn command_from_disk(command: disk::Command) -> Result<Command, MalformedMessage
             Command::Decide(Proposal {
                 transaction: transaction_from_disk(&decide.transaction)?,
                 decision: decision_from_disk(decide.decision)?,
+                results: results_from_wire(decide.results)?,
                 request_hash: hash_from_wire(&decide.request_hash)?,
                 members: decode_names("members", decide.members.as_ref())?,
                 unacknowledged: decode_names("unacknowledged", decide.unacknowledged.as_ref())?,
@@ -405,6 +457,10 @@ fn command_from_disk(command: disk::Command) -> Result<Command, MalformedMessage
         Kind::Bind(bind) => Command::Bind {
             key: IdempotencyKey::new(&bind.key)?,
             binding: binding_from_disk(&bind.binding.ok_or(missing("binding"))?)?,
+            after: match &bind.after[..] {
+                [] => None,
+                after => Some(transaction_from_disk(after)?),
+            },
         },
         Kind::Release(release) => Command::Release {
             keys: release

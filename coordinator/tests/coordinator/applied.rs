@@ -108,6 +108,8 @@ async fn interactive_commits_late_aborts_and_queries_wait_too() {
     let query = v1::GetOutcomeRequest {
         cluster: name,
         transaction,
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     until_named(only(&away), async || {
         let reply = until_known(async || client.get_outcome(query.clone()).await).await;

@@ -244,6 +244,9 @@ async fn unknown_members_are_refused_by_every_node() {
             cluster: "test".to_owned(),
             transaction: transaction.clone(),
             participants: vec!["a".to_owned(), "ghost".to_owned()],
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         let refused = until_known(async || client.clone().abort(abort.clone()).await).await;
         let error = refused.unwrap_err();
@@ -256,6 +259,8 @@ async fn unknown_members_are_refused_by_every_node() {
         let outcome = v1::GetOutcomeRequest {
             cluster: "test".to_owned(),
             transaction,
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         let reply = until_known(async || client.clone().get_outcome(outcome.clone()).await).await;
         let known = reply.unwrap().into_inner().known;

@@ -197,6 +197,8 @@ impl Nodes {
         let request = v1::GetOutcomeRequest {
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         let reply = eventually("an outcome", async || {
             client.get_outcome(request.clone()).await.ok()
@@ -323,6 +325,9 @@ async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
             participants: members.clone(),
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         async move { client.abort(request).await.map(|_| (transaction, false)) }
     };

@@ -53,6 +53,8 @@ async fn is_undecided(cluster: &TestCluster, transaction: &str) -> bool {
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_owned(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let known = eventually("a leader's answer", async || {
         let mut client = cluster.coordinator(cluster.leader().await).await;

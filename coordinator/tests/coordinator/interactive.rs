@@ -35,6 +35,9 @@ async fn interactive_transactions_commit_and_abort() {
         cluster: "test".to_owned(),
         transaction: begun.transaction,
         participants: vec!["a".to_owned()],
+        attempt: Default::default(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let reply = until_known(async || client.abort(too_late.clone()).await).await;
     let reply = reply.unwrap().into_inner();
@@ -48,6 +51,9 @@ async fn interactive_transactions_commit_and_abort() {
         cluster: "test".to_owned(),
         transaction: t.to_string(),
         participants: vec!["a".to_owned()],
+        attempt: Default::default(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let reply = until_known(async || client.abort(request.clone()).await).await;
     let reply = reply.unwrap().into_inner();
@@ -71,6 +77,9 @@ async fn an_abort_of_an_unknown_transaction_is_final_for_every_request_under_its
             cluster: "test".to_owned(),
             transaction: t.to_string(),
             participants: named,
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         let mut client = cluster.coordinator(0).await;
         let aborted = until_known(async || client.abort(request.clone()).await);

@@ -32,6 +32,8 @@ async fn is_undecided(cluster: &TestCluster, index: usize, transaction: Transact
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let mut client = cluster.coordinator(index).await;
     let known = client.get_outcome(request).await.unwrap().into_inner().known;
@@ -319,6 +321,9 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
             cluster: "test".to_owned(),
             transaction: new_transaction().to_string(),
             participants: vec!["a".to_owned()],
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         let aborted = until_known(async || client.abort(abort.clone()).await).await;
         aborted.unwrap();

@@ -103,6 +103,8 @@ async fn is_committed(client: &mut CoordinatorClient<Channel>, transaction: Tran
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let reply = until_known(async || client.get_outcome(request.clone()).await).await;
     match reply.unwrap().into_inner().known {

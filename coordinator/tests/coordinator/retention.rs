@@ -27,6 +27,8 @@ async fn outcome_at(
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let reply = cluster.coordinator(index).await.get_outcome(request).await;
     reply.map(|reply| reply.into_inner().known)
@@ -275,6 +277,9 @@ async fn the_delivery_of_an_abort_ends_when_it_is_forgotten() {
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
             participants: vec!["away".to_owned()],
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         };
         client.clone().abort(request).await.ok().map(|_| transaction)
     })

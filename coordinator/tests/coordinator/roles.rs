@@ -100,6 +100,9 @@ fn message(call: Call, cluster: &TestCluster, node: u64, bank: &TestParticipant)
             cluster: name,
             transaction,
             participants: vec![participant],
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         }
         .encode_to_vec(),
         Call::Register => registration(&participant, bank.address()).encode_to_vec(),

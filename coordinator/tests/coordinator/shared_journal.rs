@@ -254,7 +254,13 @@ async fn delivery_fails_over_if_the_process_that_promised_dies_or_hangs() {
                 let first = orders.until_received(&prepare, None).await;
                 orders.processes[first].inject(fault);
                 let reason = "x".to_owned();
-                let vote = if commits { Vote::Yes } else { Vote::No { reason } };
+                let vote = if commits {
+                    Vote::Yes
+                } else {
+                    Vote::No {
+                        reason: reason.into(),
+                    }
+                };
                 stock.change(|stock| stock.vote = Some(vote));
                 first
             });

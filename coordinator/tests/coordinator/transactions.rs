@@ -270,6 +270,9 @@ async fn an_abort_that_overtakes_its_request_ends_the_voting_and_can_be_settled(
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
             participants: Vec::new(),
+            attempt: Default::default(),
+            idempotency_key: String::new(),
+            identity: String::new(),
         });
         let submit = submitting.submit(v1::SubmitRequest {
             voting_timeout_ms: voting_timeout.as_millis().try_into().unwrap(),

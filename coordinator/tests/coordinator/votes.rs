@@ -20,6 +20,8 @@ async fn outcome_at(
     let request = v1::GetOutcomeRequest {
         cluster: "test".to_owned(),
         transaction: transaction.to_string(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     let mut client = cluster.coordinator(index).await;
     let reply = until_known(async || client.get_outcome(request.clone()).await).await;
@@ -88,7 +90,7 @@ async fn one_no_aborts_the_others_with_its_reason() {
     b.change(|b| b.vote = Some(no("insufficient funds")));
     let reason = AbortReason::VotedNo {
         participant: b.name().clone(),
-        reason: "insufficient funds".to_owned(),
+        reason: "insufficient funds".into(),
     };
     let aborted = Decision::Abort(reason);
     let (t, received) = retry_if_slow(STALL, async || {

@@ -14,20 +14,24 @@ use super::{
     Work, finish_aborted, ignore, no, release_locks,
 };
 use crate::mutants::{self, Mutant};
-use crate::vote::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE};
-use crate::{IgnoreReason, OperationId, Receipt, RequestHash, Timestamp, TransactionId, Vote};
+use crate::reason::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE, UNFINISHED};
+use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, RequestHash, Timestamp, TransactionId, Vote};
 
-const UNFINISHED: &str = "an operation was still running when the commit was requested";
 const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
 
-fn refused(reason: &str) -> JoinAnswer {
+fn refused(reason: impl Into<Reason>) -> JoinAnswer {
     JoinAnswer::Refused {
-        reason: reason.to_owned(),
+        reason: reason.into(),
     }
 }
 
 /// Aborts the branch, which has not voted Yes: releases its locks, if any, and also emits the effects `then`.
-fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEffects) -> Transition {
+fn release(
+    transaction: TransactionId,
+    work: Work,
+    reason: impl Into<Reason>,
+    then: BranchEffects,
+) -> Transition {
     match work {
         Work::Read => finish_aborted(transaction, reason, then),
         Work::Held { redo } => release_locks(redo, reason, then),
@@ -35,9 +39,9 @@ fn release(transaction: TransactionId, work: Work, reason: &str, then: BranchEff
 }
 
 /// Abandons a running operation. Its locks are released once the resource manager has finished it.
-fn interrupt(done: Option<Work>, reason: &str, mut then: BranchEffects) -> Transition {
-    let reason = reason.to_owned();
-    then.insert(0, BranchEffect::AnswerPendingJoin(refused(&reason)));
+fn interrupt(done: Option<Work>, reason: impl Into<Reason>, mut then: BranchEffects) -> Transition {
+    let reason = reason.into();
+    then.insert(0, BranchEffect::AnswerPendingJoin(refused(reason.clone())));
     (Phase::Interrupted { done, reason }, then)
 }
 
@@ -117,7 +121,7 @@ pub(super) fn join(
         Phase::Interrupted { ref reason, .. }
         | Phase::Aborting { ref reason, .. }
         | Phase::Finished(super::Finish::Aborted { ref reason }) => {
-            let refused = refused(reason);
+            let refused = refused(reason.clone());
             answer(phase, refused)
         }
         Phase::Preparing(_)
@@ -126,7 +130,7 @@ pub(super) fn join(
         | Phase::Committing(_)
         | Phase::Recording { .. }
         | Phase::Finished(super::Finish::Committed { .. } | super::Finish::ReadOnly { .. }) => {
-            answer(phase, refused(COMMITTING))
+            answer(phase, refused(Reason::new(Cause::Ended, COMMITTING)))
         }
     }
 }
@@ -140,16 +144,16 @@ pub(super) fn handle_resolution(
     now: Timestamp,
 ) -> Transition {
     let work = match (resolution, done) {
-        (Resolution::Yes { redo }, _) => Work::Held { redo },
+        (Resolution::Yes { redo, .. }, _) => Work::Held { redo },
         (Resolution::ReadOnly, done) => done.unwrap_or(Work::Read),
         // One refused operation aborts the branch, as in `join`.
         (Resolution::No { reason }, done) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
-            return release(transaction, done.unwrap_or(Work::Read), &reason, reply);
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(reason.clone()))];
+            return release(transaction, done.unwrap_or(Work::Read), reason, reply);
         }
         (Resolution::NoWithLocks { reason, redo }, _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(&reason))];
-            return release(transaction, Work::Held { redo }, &reason, reply);
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(reason.clone()))];
+            return release(transaction, Work::Held { redo }, reason, reply);
         }
         (Resolution::Promised(promise), _) => {
             let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
@@ -179,11 +183,11 @@ pub(super) fn handle_resolution(
 pub(super) fn handle_interrupted_resolution(
     transaction: TransactionId,
     done: Option<Work>,
-    reason: &str,
+    reason: impl Into<Reason>,
     resolution: Resolution,
 ) -> Transition {
     let work = match resolution {
-        Resolution::Yes { redo } | Resolution::NoWithLocks { redo, .. } => Work::Held { redo },
+        Resolution::Yes { redo, .. } | Resolution::NoWithLocks { redo, .. } => Work::Held { redo },
         Resolution::ReadOnly | Resolution::No { .. } => done.unwrap_or(Work::Read),
         // Only a decision releases a promise (R3). If an Abort interrupted the operation, the coordinator
         // redelivers the Abort.
@@ -258,7 +262,7 @@ pub(super) fn abort(transaction: TransactionId, work: Work) -> Transition {
 }
 
 /// Releases joined work. It is not promised, so no inquiry is needed.
-pub(super) fn abandon(transaction: TransactionId, phase: Phase, reason: &str) -> Transition {
+pub(super) fn abandon(transaction: TransactionId, phase: Phase, reason: impl Into<Reason>) -> Transition {
     match phase {
         Phase::Joining { done, .. } => interrupt(done, reason, BranchEffects::new()),
         Phase::Joined { work, .. } => release(transaction, work, reason, BranchEffects::new()),

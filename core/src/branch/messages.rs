@@ -6,8 +6,8 @@ use smallvec::SmallVec;
 use crate::mutants::{self, Mutant};
 use crate::table::{ClusterIdentity, Witness};
 use crate::{
-    ClusterId, Decision, IgnoreReason, Members, Operation, OperationId, Prepared, Receipt, Record,
-    RequestHash, Timestamp, Violation, Vote,
+    ClusterId, Decision, IgnoreReason, Members, Operation, OperationId, Output, Prepared, Reason, Receipt,
+    Record, RequestHash, Timestamp, Violation, Vote,
 };
 
 /// An operation that the application sends to a branch.
@@ -31,7 +31,7 @@ pub enum JoinAnswer {
     /// The operation was refused. Unless the commit has begun, this participant will vote No.
     Refused {
         /// Why the operation was refused.
-        reason: String,
+        reason: Reason,
     },
     /// Another operation of the transaction is running here. Nothing was changed.
     Busy,
@@ -59,7 +59,7 @@ pub struct PrepareRequest {
 
 impl PrepareRequest {
     /// Converts this request into the content of its Prepared record.
-    pub fn into_promise(self, redo: Bytes, now: Timestamp) -> Prepared {
+    pub fn into_promise(self, redo: Bytes, result: Option<Output>, now: Timestamp) -> Prepared {
         Prepared {
             cluster: self.cluster,
             members: if mutants::is_on(Mutant::M3) {
@@ -69,6 +69,7 @@ impl PrepareRequest {
             },
             request_hash: self.request_hash,
             redo,
+            result,
             deadline: self.deadline,
             prepared_at: now,
         }
@@ -93,18 +94,21 @@ pub enum Resolution {
     Yes {
         /// Opaque; passed back with commit, abort and restore.
         redo: Bytes,
+        /// The result for the initiator. That of a joined operation is dropped, because its caller gets a
+        /// reply.
+        result: Option<Output>,
     },
     /// The operation only read, and its locks are released.
     ReadOnly,
     /// Refused, without locks.
     No {
         /// Why the vote is No.
-        reason: String,
+        reason: Reason,
     },
     /// The resource manager votes No after it has taken locks, which have to be released.
     NoWithLocks {
         /// Why the vote is No.
-        reason: String,
+        reason: Reason,
         /// The redo data of the locks.
         redo: Bytes,
     },

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use super::{JoinRequest, PrepareRequest};
-use crate::{Prepared, Receipt, RequestHash, Timestamp};
+use crate::{Prepared, Reason, Receipt, RequestHash, Timestamp};
 
 /// Work that the resource manager has done for a branch before its vote.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,7 +30,7 @@ pub enum Finish {
     /// Aborted: no effects, now or later.
     Aborted {
         /// The reason for the No to a late Prepare.
-        reason: String,
+        reason: Reason,
     },
     /// Read-only: the branch had no effects.
     ReadOnly {
@@ -67,7 +67,7 @@ pub enum Phase {
         /// The work of earlier operations.
         done: Option<Work>,
         /// The reason for the No to a late Prepare.
-        reason: String,
+        reason: Reason,
     },
     /// The resource manager works on the operation, or votes on joined work.
     Preparing(PrepareRequest),
@@ -84,7 +84,7 @@ pub enum Phase {
         /// The redo data of the locks.
         redo: Bytes,
         /// The reason for the No to a late Prepare.
-        reason: String,
+        reason: Reason,
     },
     /// The Committed record is being written.
     Recording {

@@ -6,8 +6,8 @@ use super::{Freshness, Node, Refusal, are_registered, check_age, may_have_lost};
 use crate::mutants::{self, Mutant};
 use crate::table::{DecisionRecord, Proposal, View};
 use crate::{
-    AbortReason, Decision, Limits, Members, Receipt, Receipts, Request, RequestError, RequestHash, Timestamp,
-    Transaction, TransactionEffect, TransactionId,
+    AbortReason, Decision, Limits, Members, Receipt, Receipts, Request, RequestError, RequestHash, Results,
+    Timestamp, Transaction, TransactionEffect, TransactionId,
 };
 
 /// A request to commit a transaction.
@@ -46,6 +46,12 @@ impl<'a> CommitRequest<'a> {
             request_hash: RequestHash::of_members(members),
             work: CommitWork::Interactive(members, receipts),
         }
+    }
+
+    /// The same work under another id.
+    #[must_use]
+    pub fn under(self, transaction: TransactionId) -> Self {
+        Self { transaction, ..self }
     }
 
     /// The participants that must vote.
@@ -183,6 +189,7 @@ pub fn abort<N: Node>(
     Ok(AbortStep::Decide(Proposal {
         transaction,
         decision,
+        results: Results::new(),
         // The request under this id is unknown, so the abort is the outcome of every request (R12).
         request_hash: RequestHash::NONE,
         members: members.clone(),

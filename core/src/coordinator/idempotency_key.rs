@@ -1,14 +1,63 @@
 //! Requests under idempotency keys (R12).
 //!
 //! The leader binds a key in the table before it starts the transaction. So a new leader finds the only
-//! transaction that may be active under the key, and decides it by the votes of its members (R6).
+//! transaction that may be active under the key, and decides it by the votes of its members (R6). After an
+//! abort the key may pass to [another attempt](crate::attempt).
 
 use std::collections::BTreeSet;
 
-use super::{CommitRequest, CommitStep, Freshness, Node, Refusal, commit};
+use super::{CommitRequest, CommitStep, Freshness, Node, OutcomeStep, Refusal, commit, outcome};
+use crate::attempt::{Attempt, Standing};
 use crate::mutants::{self, Mutant};
-use crate::table::{KeyBinding, Lookup, View as _, look_up};
-use crate::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
+use crate::table::{HolderId, KeyBinding, Lookup, View as _, find_binding, look_up, may_pass_key};
+use crate::{ClientId, Decision, IdempotencyKey, Members, Request, TransactionId};
+
+/// An idempotency key, and the client that it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientKey {
+    /// The key that the client chose.
+    pub key: IdempotencyKey,
+    /// None without TLS.
+    pub client: Option<ClientId>,
+    /// The holder of the client's certificate.
+    pub holder: Option<HolderId>,
+}
+
+/// The key of a client without TLS.
+impl From<IdempotencyKey> for ClientKey {
+    fn from(key: IdempotencyKey) -> Self {
+        Self {
+            key,
+            client: None,
+            holder: None,
+        }
+    }
+}
+
+/// A request to commit under a key.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyedRequest<'a> {
+    /// The key to commit under.
+    pub key: &'a ClientKey,
+    /// The transaction that is bound if the key is free, or passes.
+    pub request: CommitRequest<'a>,
+    /// The kind of that transaction.
+    pub attempt: &'a Attempt,
+    /// The aborted attempt that it follows.
+    pub after: Option<TransactionId>,
+}
+
+impl<'a> KeyedRequest<'a> {
+    /// A one-shot request that no other attempt may follow.
+    pub fn only(key: &'a ClientKey, transaction: TransactionId, request: &'a Request) -> Self {
+        Self {
+            key,
+            request: CommitRequest::one_shot(transaction, request),
+            attempt: &Attempt::Only,
+            after: None,
+        }
+    }
+}
 
 /// The next step of a leader for a request under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +66,8 @@ pub enum KeyStep {
     Bound(KeyBinding),
     /// Call [`bind_key`] again after a read barrier.
     ReadBarrier,
-    /// Propose this binding, then call [`resolve_key`] with the binding that the table has recorded.
+    /// Propose this binding with the request's `after`, then call [`resolve_key`] with the binding that the
+    /// table has recorded.
     Bind {
         /// The transaction to bind the key to.
         binding: KeyBinding,
@@ -27,37 +77,36 @@ pub enum KeyStep {
     },
 }
 
-/// Finds the binding of a client's key, or returns a new one to propose if the request may run. Without TLS
-/// the client is unknown.
+/// Finds the binding of a client's key, or returns a new one to propose if the request may run.
 pub fn bind_key<N: Node>(
     node: &N,
-    (key, client): (&IdempotencyKey, Option<&ClientId>),
-    transaction: TransactionId,
-    request: &Request,
+    keyed: &KeyedRequest<'_>,
     freshness: Freshness,
 ) -> Result<KeyStep, N::Error> {
-    let request_hash = request.hash();
+    let (ClientKey { key, client, holder }, request) = (keyed.key, &keyed.request);
     let binding = KeyBinding {
-        transaction,
-        request_hash,
-        owner: client.cloned(),
-        holder: None,
+        transaction: request.transaction,
+        request_hash: request.request_hash,
+        attempt: keyed.attempt.clone(),
+        owner: client.clone(),
+        holder: *holder,
         others: BTreeSet::new(),
     };
-    if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
-        // For a caller without TLS, the lookup may fall back to another client's binding. That result is
-        // uncertain before a read barrier, because a deposed leader's stale table may lack the caller's own
-        // binding.
-        let is_certain = known.request_hash == request_hash || known.owner.is_none() || client.is_some();
+    if let Lookup::Bound(known) = look_up(node.table(), key, &binding)?
+        && !may_pass_key(node.table(), key, &binding, keyed.after)?
+    {
+        // For a caller without TLS, the lookup may fall back to another client's binding, although a deposed
+        // leader's stale table merely lacks the caller's own.
+        let is_own = known.request_hash == request.request_hash || known.owner.is_none() || client.is_some();
         return Ok(match freshness {
-            Freshness::Applied if !is_certain => KeyStep::ReadBarrier,
+            Freshness::Applied if !is_own || may_be_outdated(node, &known)? => KeyStep::ReadBarrier,
             Freshness::Applied | Freshness::Confirmed => KeyStep::Bound(known),
         });
     }
-    let starts = match commit(node, &CommitRequest::one_shot(transaction, request), freshness)? {
+    let starts = match commit(node, request, freshness)? {
         CommitStep::ReadBarrier => return Ok(KeyStep::ReadBarrier),
         CommitStep::Answer(_) => false,
-        CommitStep::JoinOrStart => !node.is_active(transaction),
+        CommitStep::JoinOrStart => !node.is_active(request.transaction),
     };
     if mutants::is_on(Mutant::M22) {
         return Ok(KeyStep::Bound(binding));
@@ -65,17 +114,66 @@ pub fn bind_key<N: Node>(
     Ok(KeyStep::Bind { binding, starts })
 }
 
-/// The answer to a request whose key has this binding. None if the request matches the binding: the client
-/// then gets the outcome of the bound transaction.
+/// Whether the key may have passed to a later attempt that a stale table lacks. That attempt may have
+/// committed, so the caller must not hear that nothing has.
+fn may_be_outdated<N: Node>(node: &N, binding: &KeyBinding) -> Result<bool, N::Error> {
+    if binding.attempt == Attempt::Only {
+        return Ok(false);
+    }
+    let decision = decision_of(node, binding)?;
+    Ok(decision.is_none_or(|decision| binding.attempt.standing(&decision) == Standing::Open))
+}
+
+fn decision_of<N: Node>(node: &N, binding: &KeyBinding) -> Result<Option<Decision>, N::Error> {
+    let record = node.table().record(binding.transaction)?;
+    Ok(record.map(|record| record.decision_for(binding.request_hash)))
+}
+
+/// How a leader answers a request whose key is bound.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyResolution {
+    /// Join the bound transaction, or start it with the work of the request.
+    Run,
+    /// The key belongs to the interactive transaction of another call, whose initiator may have died. Join
+    /// it, or request the votes of these members without receipts.
+    Adopt(Members),
+    /// Answer with this decision of the bound transaction.
+    Decided(Decision),
+    /// The key has been released and bound anew. Answer with this decision of the request's own transaction.
+    Outlived(Decision),
+}
+
+/// The answer to a request whose key has this binding.
 pub fn resolve_key<N: Node>(
     node: &N,
     binding: &KeyBinding,
-    transaction: TransactionId,
-    request: &Request,
-) -> Result<Option<Decision>, N::Error> {
-    let asked = request.hash();
-    if binding.request_hash == asked {
-        return Ok(None);
+    keyed: &KeyedRequest<'_>,
+) -> Result<KeyResolution, N::Error> {
+    let (transaction, asked) = (keyed.request.transaction, keyed.request.request_hash);
+    let is_same = binding.request_hash == asked;
+    match (keyed.attempt, &binding.attempt) {
+        (Attempt::Only, Attempt::Only) | (Attempt::OneShot, Attempt::Only | Attempt::OneShot) if is_same => {
+            return Ok(KeyResolution::Run);
+        }
+        (Attempt::Interactive { .. }, Attempt::Interactive { members, .. }) => {
+            return Ok(match is_same && transaction == binding.transaction {
+                true => KeyResolution::Run,
+                false => KeyResolution::Adopt(members.clone()),
+            });
+        }
+        _ => {}
+    }
+    if let Some(decision) = decision_of(node, binding)? {
+        let answers = match (keyed.attempt, binding.attempt.standing(&decision)) {
+            // This caller takes an abort as final, and goes on under a new key.
+            (Attempt::Only, Standing::Open) => false,
+            // Nothing has committed, so the next attempt may differ, as it does after a repair of the caller.
+            (Attempt::OneShot | Attempt::Interactive { .. }, Standing::Open) => true,
+            (_, Standing::Final) => is_same,
+        };
+        if answers {
+            return Ok(KeyResolution::Decided(decision));
+        }
     }
     // Read the record before the horizon: if the cluster has forgotten the record, the horizon shows that the
     // transaction is closed.
@@ -96,5 +194,41 @@ pub fn resolve_key<N: Node>(
         transaction,
         watermark: horizon.watermark,
     };
-    Ok(Some(record.ok_or_else(expired)?.decision))
+    Ok(KeyResolution::Outlived(record.ok_or_else(expired)?.decision))
+}
+
+/// The next step of a node for a query by key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyQueryStep {
+    /// The key's latest attempt, with its decision if it has one.
+    Bound(KeyBinding, Option<Decision>),
+    /// No transaction has been started under the key within the retention window.
+    Unused,
+    /// Call [`query_key`] again after a read barrier, which only the leader can do.
+    ReadBarrier,
+}
+
+/// The outcome under a key, for a caller that does not have the request.
+pub fn query_key<N: Node>(node: &N, key: &ClientKey, freshness: Freshness) -> Result<KeyQueryStep, N::Error> {
+    // Unlike a decision, a binding may change: the key may pass, or be released and bound anew.
+    if freshness == Freshness::Applied {
+        return Ok(KeyQueryStep::ReadBarrier);
+    }
+    let mut found = find_binding(node.table(), &key.key, key.client.as_ref(), key.holder)?;
+    let Some(binding) = found.pop() else {
+        return Ok(KeyQueryStep::Unused);
+    };
+    if let Some(other) = found.pop() {
+        return Err(Refusal::Mismatch {
+            transaction: binding.transaction,
+            stored: binding.request_hash,
+            asked: other.request_hash,
+        }
+        .into());
+    }
+    let decision = match outcome(node, binding.transaction, freshness)? {
+        OutcomeStep::Answer(decision) => decision_of(node, &binding)?.or(Some(decision)),
+        OutcomeStep::ReadBarrier | OutcomeStep::Undecided => None,
+    };
+    Ok(KeyQueryStep::Bound(binding, decision))
 }

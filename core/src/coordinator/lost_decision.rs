@@ -155,5 +155,6 @@ pub fn resolve<N: Node>(
         unacknowledged,
         witnesses: BTreeMap::new(),
         decided_at: now,
+        results: Default::default(),
     }))
 }

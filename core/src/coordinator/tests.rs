@@ -76,6 +76,7 @@ impl TestNode {
             unacknowledged: Members::new(),
             witnesses: std::collections::BTreeMap::new(),
             decided_at: NOW,
+            results: Default::default(),
         }));
     }
 }
@@ -183,8 +184,13 @@ fn undecided_is_answered_only_after_a_read_barrier() {
 fn a_key_is_bound_before_its_transaction_starts_and_stands_for_one_request() {
     let (ours, other) = (request("x"), request("y"));
     let key = IdempotencyKey::new("k").unwrap();
+    let named = ClientKey::from(key.clone());
     let mut node = TestNode::with_members(ours.members());
-    let step = bind_key(&node, (&key, None), id(5), &ours, Freshness::Applied);
+    let step = bind_key(
+        &node,
+        &KeyedRequest::only(&named, id(5), &ours),
+        Freshness::Applied,
+    );
     let Ok(KeyStep::Bind {
         binding,
         starts: true,
@@ -195,12 +201,20 @@ fn a_key_is_bound_before_its_transaction_starts_and_stands_for_one_request() {
     let command = Command::Bind {
         key: key.clone(),
         binding: binding.clone(),
+        after: None,
     };
     node.table.apply(&command);
-    let again = bind_key(&node, (&key, None), id(4), &ours, Freshness::Applied);
+    let again = bind_key(
+        &node,
+        &KeyedRequest::only(&named, id(4), &ours),
+        Freshness::Applied,
+    );
     assert_eq!(again, Ok(KeyStep::Bound(binding.clone())));
-    assert_eq!(resolve_key(&node, &binding, id(4), &ours), Ok(None));
-    let refused = resolve_key(&node, &binding, id(4), &other);
+    assert_eq!(
+        resolve_key(&node, &binding, &KeyedRequest::only(&named, id(4), &ours)),
+        Ok(KeyResolution::Run)
+    );
+    let refused = resolve_key(&node, &binding, &KeyedRequest::only(&named, id(4), &other));
     assert!(matches!(refused, Err(Refusal::Mismatch { transaction, .. }) if transaction == id(5)));
 
     // The transaction of the first request is closed, and another request has taken the key.
@@ -211,8 +225,9 @@ fn a_key_is_bound_before_its_transaction_starts_and_stands_for_one_request() {
         owner: None,
         holder: None,
         others: Default::default(),
+        attempt: Default::default(),
     };
-    let refused = resolve_key(&node, &later, id(5), &ours);
+    let refused = resolve_key(&node, &later, &KeyedRequest::only(&named, id(5), &ours));
     assert!(matches!(refused, Err(Refusal::Expired { .. })));
 }
 

@@ -7,8 +7,8 @@
 
 use super::vote::{is_inherited, repeats_yes};
 use crate::mutants::{self, Mutant};
+use crate::reason::{ABORTED, Reason};
 use crate::table::ClusterIdentity;
-use crate::vote::ABORTED;
 use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Finish, Generation, Timestamp, Vote};
 
 /// A branch in the memory of a process, with the origin of its state.
@@ -129,7 +129,7 @@ fn declines(branch: &Branch, prepare: &BranchInput, now: Timestamp) -> bool {
     let (_, effects) = branch.clone().step(prepare.clone(), now);
     effects.iter().any(|effect| match effect {
         BranchEffect::Vote(vote) | BranchEffect::Answer(vote) => {
-            !matches!(vote, Vote::No { reason } if reason == ABORTED)
+            !matches!(vote, Vote::No { reason } if *reason == Reason::from(ABORTED))
         }
         _ => false,
     })

@@ -5,7 +5,7 @@
 //! after it has read the journal: a cluster that replaces a lost one takes these votes as proof that the
 //! member has not committed.
 
-use crate::vote::CLOSED;
+use crate::Reason;
 use crate::{RequestHash, Resolution, SharedPromise, Timestamp, Vote};
 
 /// The state of a transaction in a shared journal, as one read has found it.
@@ -50,7 +50,7 @@ impl JournaledBranch {
             Self::Promised(promise) => Some(Resolution::Promised(Box::new(promise))),
             Self::Committed { request_hash } => Some(Resolution::Committed { request_hash }),
             Self::Closed => Some(Resolution::No {
-                reason: CLOSED.to_owned(),
+                reason: Reason::closed(),
             }),
             Self::Nothing | Self::Unreadable | Self::Held { .. } | Self::Unprepared(_) => None,
         }
@@ -89,6 +89,6 @@ pub fn follow_holder(vote: Vote) -> Option<Resolution> {
     match vote {
         Vote::No { reason } => Some(Resolution::No { reason }),
         Vote::ReadOnly => Some(Resolution::ReadOnly),
-        Vote::Yes => None,
+        Vote::Yes | Vote::YesWith(_) => None,
     }
 }

@@ -124,9 +124,7 @@ mod tests {
         let request_hash = RequestHash::NONE;
         let committed = Finish::Committed { request_hash };
         let read_only = Finish::ReadOnly { request_hash };
-        let aborted = Finish::Aborted {
-            reason: String::new(),
-        };
+        let aborted = Finish::Aborted { reason: "".into() };
         for (transaction, finish, expected) in [
             (open, None, Ok(())),
             (closed, None, Err(RecoveryConflict::Closed)),

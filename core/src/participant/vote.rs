@@ -13,8 +13,8 @@
 
 use super::watermark::Watermark;
 use crate::mutants::{self, Mutant};
+use crate::reason::PROMISE_LOST;
 use crate::table::{ClusterIdentity, Witness};
-use crate::vote::PROMISE_LOST;
 use crate::{Branch, BranchInput, Finish, Position, TransactionId, Vote};
 
 /// Whether the branch would answer this input with the Yes of a promise in doubt, so that the database has to
@@ -30,7 +30,7 @@ pub fn repeats_yes(branch: &Branch, input: &BranchInput) -> bool {
 
 /// The branch that answers the Prepare if the promise is lost. It is discarded after that answer.
 pub fn without_promise(transaction: TransactionId) -> Branch {
-    let reason = PROMISE_LOST.to_owned();
+    let reason = PROMISE_LOST.into();
     Branch::finished(transaction, Finish::Aborted { reason })
 }
 
@@ -62,11 +62,11 @@ pub fn check_shared_vote(
     current: Option<ClusterIdentity>,
 ) -> Result<(), WithheldVote> {
     match vote {
-        Vote::Yes if branch.in_doubt().is_some() && is_inherited(promised_to, current) => {
+        Vote::Yes | Vote::YesWith(_) if branch.in_doubt().is_some() && is_inherited(promised_to, current) => {
             Err(WithheldVote::Inherited)
         }
         Vote::ReadOnly | Vote::No { .. } if closed.closes(branch.transaction()) => Err(WithheldVote::Closed),
-        Vote::Yes | Vote::ReadOnly | Vote::No { .. } => Ok(()),
+        Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly | Vote::No { .. } => Ok(()),
     }
 }
 
@@ -77,7 +77,7 @@ pub fn check_shared_vote(
 /// is a valid lower bound.
 pub fn vote_witness(vote: &Vote, promised_at: Option<Position>, start: Witness) -> Option<Witness> {
     match vote {
-        Vote::Yes => Some(Witness {
+        Vote::Yes | Vote::YesWith(_) => Some(Witness {
             position: promised_at.unwrap_or(start.position),
             ..start
         }),

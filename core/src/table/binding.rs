@@ -16,6 +16,8 @@
 use std::collections::BTreeSet;
 
 use super::{Change, CommandResult, Level, View, has_reached};
+use crate::attempt::{Attempt, Standing};
+use crate::mutants::{self, Mutant};
 use crate::{ClientId, IdempotencyKey, RequestHash, TransactionId};
 
 /// The binding of an idempotency key. It is recorded before any message is sent to a member, so that a new
@@ -26,6 +28,8 @@ pub struct KeyBinding {
     pub transaction: TransactionId,
     /// Hash of the request.
     pub request_hash: RequestHash,
+    /// Whether another attempt may follow, and what later callers need to know of this one.
+    pub attempt: Attempt,
     /// The client that the key belongs to.
     pub owner: Option<ClientId>,
     /// The holder of the certificate with which the owner bound the key.
@@ -171,16 +175,128 @@ fn is_free<V: View>(view: &V, binding: &KeyBinding) -> Result<bool, V::Error> {
     Ok(closed && view.record(binding.transaction)?.is_none())
 }
 
+/// The bindings that a caller without a request may mean by a key. Only a caller without TLS can have several.
+pub(crate) fn find_binding<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    client: Option<&ClientId>,
+    holder: Option<HolderId>,
+) -> Result<Vec<KeyBinding>, V::Error> {
+    let bound = bound_by_all(view, key, &look_in(view, key.clone().into())?)?;
+    let Some(client) = client else {
+        return Ok(bound);
+    };
+    if let Lookup::Bound(own) = look_in(view, KeySlot::of(key, client))? {
+        return Ok(vec![own]);
+    }
+    let own = bound
+        .into_iter()
+        .find(|one| one.is_usable_by(Some(client), holder));
+    Ok(own.into_iter().collect())
+}
+
+impl KeyBinding {
+    fn is_usable_by(&self, client: Option<&ClientId>, holder: Option<HolderId>) -> bool {
+        let is_same_holder = holder.is_some() && holder == self.holder;
+        client.is_none() || self.owner.is_none() || self.owner.as_ref() == client || is_same_holder
+    }
+}
+
+/// Whether the key passes from the attempt `after` to `next`.
+pub(crate) fn may_pass_key<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    next: &KeyBinding,
+    after: Option<TransactionId>,
+) -> Result<bool, V::Error> {
+    Ok(open_attempt(view, key, next, after)?.is_some())
+}
+
+/// The binding of the attempt `after` with its slot, if it is the caller's, and leaves the key open.
+fn open_attempt<V: View>(
+    view: &V,
+    key: &IdempotencyKey,
+    next: &KeyBinding,
+    after: Option<TransactionId>,
+) -> Result<Option<(KeySlot, KeyBinding)>, V::Error> {
+    let ignores_after = mutants::is_on(Mutant::M45);
+    if (after.is_none() && !ignores_after) || next.attempt == Attempt::Only {
+        return Ok(None);
+    }
+    let shared = KeySlot::from(key.clone());
+    let others = view
+        .binding(&shared)?
+        .map(|first| first.others)
+        .unwrap_or_default();
+    let slots = others
+        .iter()
+        .chain(&next.owner)
+        .map(|client| KeySlot::of(key, client));
+    for slot in std::iter::once(shared).chain(slots) {
+        let Some(previous) = view.binding(&slot)? else {
+            continue;
+        };
+        let is_meant = (Some(previous.transaction) == after || ignores_after)
+            && previous.transaction != next.transaction
+            && previous.is_usable_by(next.owner.as_ref(), next.holder);
+        if !is_meant {
+            continue;
+        }
+        let is_open = match view.record(previous.transaction)? {
+            Some(record) => {
+                let decision = record.decision_for(previous.request_hash);
+                previous.attempt.standing(&decision) == Standing::Open
+            }
+            None => mutants::is_on(Mutant::M43),
+        };
+        return Ok(is_open.then_some((slot, previous)));
+    }
+    Ok(None)
+}
+
+/// Binds a key to its next attempt. The key keeps its owner.
+fn pass<V: View>(
+    view: &V,
+    slot: KeySlot,
+    previous: KeyBinding,
+    next: &KeyBinding,
+) -> Result<(Vec<Change>, CommandResult), V::Error> {
+    let horizon = view.horizon()?;
+    if horizon.has_closed(next.transaction) {
+        let watermark = horizon.watermark;
+        return Ok((Vec::new(), CommandResult::Expired { watermark }));
+    }
+    let released = Change::Released(slot.clone(), previous.transaction);
+    let bound = KeyBinding {
+        transaction: next.transaction,
+        request_hash: next.request_hash,
+        attempt: next.attempt.clone(),
+        ..previous
+    };
+    let changes = vec![released, Change::KeyBinding(slot, bound.clone())];
+    Ok((changes, CommandResult::Bound(bound)))
+}
+
 pub(super) fn bind<V: View>(
     view: &V,
     key: &IdempotencyKey,
     binding: &KeyBinding,
+    after: Option<TransactionId>,
 ) -> Result<(Vec<Change>, CommandResult), V::Error> {
+    if let Some((slot, previous)) = open_attempt(view, key, binding, after)? {
+        return pass(view, slot, previous, binding);
+    }
+    let has_attempts = binding.attempt != Attempt::Only && has_reached(view, Level::ANSWERS)?;
     let has_owner = binding.owner.is_some() && has_reached(view, Level::OWNERSHIP)?;
     let has_holder = has_owner && binding.holder.is_some() && has_reached(view, Level::KEY_HOLDERS)?;
     let binding = KeyBinding {
         owner: binding.owner.clone().filter(|_| has_owner),
         holder: binding.holder.filter(|_| has_holder),
+        attempt: if has_attempts {
+            binding.attempt.clone()
+        } else {
+            Attempt::Only
+        },
         ..binding.clone()
     };
     let (slot, former) = match look_up(view, key, &binding)? {

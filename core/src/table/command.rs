@@ -7,7 +7,9 @@ use super::{
     Settings, Witness,
 };
 use crate::access::SerialNumber;
-use crate::{Decision, IdempotencyKey, Members, ParticipantId, RequestHash, Timestamp, TransactionId};
+use crate::{
+    Decision, IdempotencyKey, Members, ParticipantId, RequestHash, Results, Timestamp, TransactionId,
+};
 
 /// A decision that the leader asks the table to record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,6 +18,8 @@ pub struct Proposal {
     pub transaction: TransactionId,
     /// The proposed decision. The table may have an earlier one.
     pub decision: Decision,
+    /// The results in the votes of a commit.
+    pub results: Results,
     /// Hash of the request.
     pub request_hash: RequestHash,
     /// Every member.
@@ -33,6 +37,7 @@ impl Proposal {
     pub fn record(&self) -> DecisionRecord {
         DecisionRecord {
             decision: self.decision.clone(),
+            results: self.results.clone(),
             request_hash: self.request_hash,
             members: self.members.clone(),
             unacknowledged: self.unacknowledged.clone(),
@@ -72,12 +77,15 @@ pub enum Command {
         /// The candidates for removal.
         transactions: Vec<TransactionId>,
     },
-    /// Bind an idempotency key to a transaction, unless the client's key is bound already.
+    /// Bind an idempotency key to a transaction, unless the client's key is bound already, and does not
+    /// [pass](crate::attempt).
     Bind {
         /// The idempotency key that the client chose.
         key: IdempotencyKey,
         /// The transaction, its request and its client.
         binding: KeyBinding,
+        /// The aborted attempt that the transaction follows.
+        after: Option<TransactionId>,
     },
     /// Release each key that is still bound to its transaction, if the transaction is forgotten.
     Release {

@@ -102,6 +102,7 @@ mod tests {
                 unacknowledged: members(&["a", "b"]),
                 witnesses: BTreeMap::new(),
                 decided_at: Timestamp::from_unix_ms(1),
+                results: Default::default(),
             }));
         }
         table

@@ -3,13 +3,15 @@
 
 use super::Settings;
 use crate::mutants::{self, Mutant};
-use crate::{Decision, Generation, Members, Position, RequestHash, Timestamp, TransactionId};
+use crate::{Decision, Generation, Members, Position, RequestHash, Results, Timestamp, TransactionId};
 
 /// The record of a decided transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct DecisionRecord {
     /// The decision, which never changes.
     pub decision: Decision,
+    /// The results in the votes of a commit.
+    pub results: Results,
     /// Hash of its request; [`RequestHash::NONE`] for an abort without a known request.
     pub request_hash: RequestHash,
     /// The members of the transaction that were known when it was recorded.

@@ -174,6 +174,7 @@ mod tests {
             unacknowledged: members.clone(),
             witnesses: BTreeMap::from([(bank.clone(), start(3, 100).witness)]),
             decided_at: Timestamp::from_unix_ms(1),
+            results: Default::default(),
         }));
         assert_eq!(
             committed,

@@ -49,6 +49,9 @@ impl Level {
     pub const KEY_HOLDERS: Self = Self(6);
     /// A new generation of a participant [waits](crate::succession) while the registered one runs.
     pub const SUCCESSION: Self = Self(6);
+    /// Decisions keep [results](crate::Output) and [causes](crate::Cause), and keys may have several
+    /// [attempts](crate::attempt).
+    pub const ANSWERS: Self = Self(6);
     /// The highest level that this version supports.
     pub const HIGHEST: Self = Self::APPLIED;
 }

@@ -51,6 +51,12 @@ impl fmt::Debug for IdempotencyKey {
     }
 }
 
+impl AsRef<str> for IdempotencyKey {
+    fn as_ref(&self) -> &str {
+        self.as_str()
+    }
+}
+
 impl FromStr for IdempotencyKey {
     type Err = KeyError;
 

@@ -18,6 +18,16 @@ impl Operation {
         Self(bytes.into())
     }
 
+    /// The operation of this name, as JSON: `{"debit": arguments}`. That is also how serde writes a variant of
+    /// an enum, so a service may read its operations as one.
+    ///
+    /// # Errors
+    ///
+    /// The arguments have no JSON form.
+    pub fn named(name: &str, arguments: impl serde::Serialize) -> Result<Self, serde_json::Error> {
+        serde_json::to_vec(&BTreeMap::from([(name, arguments)])).map(Self::new)
+    }
+
     /// The payload, which only the participant interprets.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

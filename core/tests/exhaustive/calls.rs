@@ -222,7 +222,10 @@ impl State {
     }
 
     fn start_work(&mut self, caller: Option<Run>, redo: Vec<u8>) {
-        self.resolution = Some(Resolution::Yes { redo: redo.into() });
+        self.resolution = Some(Resolution::Yes {
+            redo: redo.into(),
+            result: None,
+        });
         if let Some(run) = caller
             && let Handler::Running { joined, is_refused } = *self.handler(run)
         {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use unanimo_core::coordinator::{
-    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, KeyStep, OutcomeStep,
-    Refusal, WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
+    self, AbortStep, ClusterClock, CommitRequest, CommitStep, Freshness, InquiryStep, KeyResolution, KeyStep,
+    KeyedRequest, OutcomeStep, Refusal, WallClocks, bind_key, other_generation, recorded_answer, resolve_key,
 };
 use unanimo_core::table::{
     Command, CommandResult, DecisionRecord, DecisionTable, KeyBinding, Proposal, View as _, retained_for,
@@ -91,13 +91,18 @@ impl State {
         );
         match bind_key(
             &self.rules(model, node),
-            (&key, None),
-            id,
-            asked,
+            &KeyedRequest::only(&key.clone().into(), id, asked),
             Freshness::Confirmed,
         ) {
             Ok(KeyStep::Bound(binding)) => self.submit_bound(model, node, request, &binding),
-            Ok(KeyStep::Bind { binding, .. }) => self.propose(node, Command::Bind { key, binding }),
+            Ok(KeyStep::Bind { binding, .. }) => self.propose(
+                node,
+                Command::Bind {
+                    key,
+                    binding,
+                    after: None,
+                },
+            ),
             step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
         }
     }
@@ -108,8 +113,13 @@ impl State {
             model.names.id(model.names.transaction_of(request)),
             model.names.request(request),
         );
-        match resolve_key(&self.rules(model, node), binding, id, asked) {
-            Ok(None) => self.join_or_start(model, node, request),
+        let key = IdempotencyKey::new("key").unwrap().into();
+        match resolve_key(
+            &self.rules(model, node),
+            binding,
+            &KeyedRequest::only(&key, id, asked),
+        ) {
+            Ok(KeyResolution::Run) => self.join_or_start(model, node, request),
             Err(Refusal::Mismatch { .. }) => model.tally.increment(StepKind::KeyMismatch),
             other => unreachable!("scopes with a key forget no records: {other:?}"),
         }
@@ -224,7 +234,7 @@ impl State {
                     MemberVote::Yes => Vote::Yes,
                     MemberVote::ReadOnly => Vote::ReadOnly,
                     MemberVote::No => Vote::No {
-                        reason: String::new(),
+                        reason: String::new().into(),
                     },
                 };
                 TransactionInput::Voted {

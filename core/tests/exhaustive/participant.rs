@@ -335,7 +335,7 @@ impl State {
             (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::LateYes) => {
                 changed.holds.insert(transaction);
                 let redo = Bytes::from(vec![request]);
-                BranchInput::Resolved(Resolution::Yes { redo })
+                BranchInput::Resolved(Resolution::Yes { redo, result: None })
             }
             (Work::Prepare(_), WorkResult::Answered(MemberVote::ReadOnly)) => {
                 BranchInput::Resolved(Resolution::ReadOnly)
@@ -343,7 +343,9 @@ impl State {
             (Work::Prepare(_), WorkResult::Answered(MemberVote::No)) => {
                 changed.known_aborts.insert(transaction);
                 let reason = String::new();
-                BranchInput::Resolved(Resolution::No { reason })
+                BranchInput::Resolved(Resolution::No {
+                    reason: reason.into(),
+                })
             }
             (Work::Commit(request), WorkResult::Applied) => {
                 self.commit(model, member, transaction, request);
@@ -820,7 +822,7 @@ impl State {
         // In scopes that do not check generations, positions would only enlarge the state space.
         let witness = witness.filter(|_| model.scope.generations);
         let vote = match vote {
-            Vote::Yes => MemberVote::Yes,
+            Vote::Yes | Vote::YesWith(_) => MemberVote::Yes,
             Vote::ReadOnly => MemberVote::ReadOnly,
             Vote::No { .. } => MemberVote::No,
         };

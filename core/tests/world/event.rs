@@ -335,7 +335,7 @@ pub(crate) fn command_line(command: &Command, names: &Names) -> String {
             let names: Vec<String> = transactions.iter().map(|id| transaction_name(*id)).collect();
             format!("{} forgotten", names.join(", "))
         }
-        Command::Bind { key, binding } => {
+        Command::Bind { key, binding, .. } => {
             format!(
                 "key {key} of {}",
                 names.request(binding.transaction, binding.request_hash)

@@ -1,6 +1,6 @@
 //! Requests under idempotency keys (R12).
 
-use unanimo_core::coordinator::{Freshness, KeyStep, Refusal, bind_key, resolve_key};
+use unanimo_core::coordinator::{self, Freshness, KeyResolution, KeyStep, Refusal, bind_key, resolve_key};
 use unanimo_core::table::{Command, KeyBinding};
 use unanimo_core::{IdempotencyKey, Request, TransactionId};
 
@@ -21,18 +21,23 @@ impl World {
         self.names.learn(asked.transaction, asked.request.hash());
         let table = self.table_with(asked.request.members());
         let rules = Rules::new(&table, self.coordinator(node));
-        let key = (&asked.key, None);
+        let key = asked.key.clone().into();
         match bind_key(
             &rules,
-            key,
-            asked.transaction,
-            &asked.request,
+            &coordinator::KeyedRequest::only(&key, asked.transaction, &asked.request),
             Freshness::Confirmed,
         ) {
             Ok(KeyStep::Bound(binding)) => self.submit_bound(node, &asked, &binding),
             Ok(KeyStep::Bind { binding, .. }) => {
                 let key = asked.key.clone();
-                self.propose(self.coordinator(node).node_run, Command::Bind { key, binding });
+                self.propose(
+                    self.coordinator(node).node_run,
+                    Command::Bind {
+                        key,
+                        binding,
+                        after: None,
+                    },
+                );
                 self.coordinator_mut(node).awaiting_binding.push(asked);
             }
             step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
@@ -50,14 +55,19 @@ impl World {
 
     fn submit_bound(&mut self, node: usize, asked: &KeyedRequest, binding: &KeyBinding) {
         let rules = Rules::new(self.raft.table(), self.coordinator(node));
-        let resolved = resolve_key(&rules, binding, asked.transaction, &asked.request);
+        let key = asked.key.clone().into();
+        let resolved = resolve_key(
+            &rules,
+            binding,
+            &coordinator::KeyedRequest::only(&key, asked.transaction, &asked.request),
+        );
         let (at, key) = (self.coordinator(node).node_run, &asked.key);
         let (name, bound) = (
             transaction_name(asked.transaction),
             transaction_name(binding.transaction),
         );
         match resolved {
-            Ok(None) => {
+            Ok(KeyResolution::Run) => {
                 if name != bound {
                     self.remark(format!(
                         "{at} continues {bound} for {name}, because it has the key {key}"

@@ -122,7 +122,7 @@ impl Resource {
         let finished = match &work {
             Work::Prepare(transaction, operation) => {
                 WorkResult::Resolved(match self.begin(*transaction, operation) {
-                    Resolution::Yes { redo } => self.vote(*transaction, &redo),
+                    Resolution::Yes { redo, .. } => self.vote(*transaction, &redo),
                     without_holds => without_holds,
                 })
             }
@@ -162,14 +162,14 @@ impl Resource {
         let redo = redo.clone();
         match &redo[..] {
             b"unfit" => Resolution::NoWithLocks {
-                reason: "unfit".to_owned(),
+                reason: "unfit".into(),
                 redo,
             },
             b"idle" => {
                 self.holds.remove(&transaction);
                 Resolution::ReadOnly
             }
-            _ => Resolution::Yes { redo },
+            _ => Resolution::Yes { redo, result: None },
         }
     }
 
@@ -182,10 +182,11 @@ impl Resource {
         match answer {
             "yes" | "unfit" | "idle" => Resolution::Yes {
                 redo: Bytes::from(text.clone().into_bytes()),
+                result: None,
             },
             "read" => Resolution::ReadOnly,
             "no" => Resolution::No {
-                reason: "refused".to_owned(),
+                reason: "refused".into(),
             },
             other => panic!("unknown operation {other:?}"),
         }

@@ -294,7 +294,7 @@ mod tests {
         match inventory.prepare(tx(number), operation).await.unwrap() {
             Preparation::Yes { redo } => Ok(redo),
             Preparation::No { reason } => Err(reason),
-            Preparation::ReadOnly => unreachable!("a claim is never read-only"),
+            other => unreachable!("unexpected vote on a claim: {other:?}"),
         }
     }
 

@@ -151,7 +151,7 @@ fn is_mismatch(error: &(dyn Error + Send + Sync + 'static)) -> bool {
 /// The reason that the customer sees.
 fn refusal(reason: AbortReason) -> String {
     match reason {
-        AbortReason::VotedNo { reason, .. } => reason,
+        AbortReason::VotedNo { reason, .. } => reason.to_string(),
         // For example a presumed abort after a leader change. The customer can try again with a new key.
         _ => "the order was interrupted; please order again".to_owned(),
     }

@@ -93,7 +93,7 @@ fn take(record: Record, found: &mut ParticipantEvidence) {
             .terminal
             .entry(Tx(transaction))
             .or_default()
-            .push(Answer::Aborted(reason)),
+            .push(Answer::Aborted(reason.to_string())),
         Record::Registered { .. } | Record::Closed { .. } => {}
     }
 }
@@ -125,6 +125,7 @@ mod tests {
             redo: bytes::Bytes::new(),
             deadline: Timestamp::from_unix_ms(9000),
             prepared_at: Timestamp::from_unix_ms(100 + number),
+            result: None,
         };
         Record::Prepared(tx(number), prepared)
     }
@@ -139,7 +140,7 @@ mod tests {
     fn aborted(number: u64) -> Record {
         Record::Aborted {
             transaction: tx(number),
-            reason: "no".to_owned(),
+            reason: "no".into(),
         }
     }
 

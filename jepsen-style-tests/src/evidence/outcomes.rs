@@ -106,6 +106,8 @@ async fn local_outcome(
     let mut request = Request::new(GetOutcomeRequest {
         cluster: CLUSTER.to_owned(),
         transaction: tx.0.to_string(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     });
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));
     let marked = tonic::metadata::MetadataValue::from_static("0");

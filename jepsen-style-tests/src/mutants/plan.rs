@@ -86,7 +86,9 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // No run can find these bugs, because the tap in front of each store passes on no notices.
         Mutant::M39 | Mutant::M40 => vec![Detector::test("unanimo-core", "model", "the_rules_hold")],
         // No run rolls a promise back by hand, and the checkers accept either copy as the participant.
-        Mutant::M41 | Mutant::M42 => vec![Detector::test("unanimo-core", "model", "")],
+        Mutant::M41 | Mutant::M42 | Mutant::M43 | Mutant::M44 | Mutant::M45 | Mutant::M46 => {
+            vec![Detector::test("unanimo-core", "model", "")]
+        }
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
         Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 => Vec::new(),

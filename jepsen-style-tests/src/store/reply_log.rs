@@ -127,7 +127,7 @@ fn record(word: &str, transaction: TransactionId, detail: &str) -> Option<Record
         }),
         ("ended", "abort") => Some(Record::Aborted {
             transaction,
-            reason: "the decision".to_owned(),
+            reason: "the decision".into(),
         }),
         ("promised", digits) => {
             let pairs = digits.as_bytes().chunks_exact(2);

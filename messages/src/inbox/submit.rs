@@ -99,5 +99,5 @@ impl Inbox {
 }
 
 fn is_duplicate(reason: &AbortReason) -> bool {
-    matches!(reason, AbortReason::VotedNo { reason, .. } if reason == HANDLED)
+    matches!(reason, AbortReason::VotedNo { reason, .. } if reason.text() == HANDLED)
 }

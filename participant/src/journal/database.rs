@@ -129,7 +129,7 @@ impl BranchJournal for DatabaseJournal {
     }
 
     fn vote(&self, transaction: TransactionId, redo: Bytes, request: PrepareRequest) -> Call<'_, Resolution> {
-        Box::pin(self.promise(transaction, redo, request))
+        Box::pin(self.promise(transaction, redo, None, request))
     }
 
     fn check_vote(

@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use unanimo_core::participant::{WithheldVote, commit_witness};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{
-    Branch, ClusterId, Operation, Position, PrepareRequest, Record, Resolution, TransactionId, Vote,
+    Branch, ClusterId, Operation, Output, Position, PrepareRequest, Reason, Record, Resolution,
+    TransactionId, Vote,
 };
 
 use super::{BranchJournal, BranchRedo, Call, PendingDecision};
@@ -35,14 +36,23 @@ pub(crate) struct FolderJournal {
 }
 
 impl FolderJournal {
-    async fn checked_vote(&self, transaction: TransactionId, redo: Bytes) -> Option<Resolution> {
-        Some(match (self.calls.vote(transaction, redo).await?, &self.binding) {
-            (Resolution::Yes { redo }, Some(binding)) if binding.is_empty_yes(transaction).await? => {
-                let reason = EMPTY_YES.to_owned();
-                Resolution::NoWithLocks { reason, redo }
-            }
-            (resolution, _) => resolution,
-        })
+    async fn checked_vote(
+        &self,
+        transaction: TransactionId,
+        redo: Bytes,
+        result: Option<Output>,
+    ) -> Option<Resolution> {
+        Some(
+            match (self.calls.vote(transaction, redo, result).await?, &self.binding) {
+                (Resolution::Yes { redo, .. }, Some(binding))
+                    if binding.is_empty_yes(transaction).await? =>
+                {
+                    let reason = Reason::failed(EMPTY_YES);
+                    Resolution::NoWithLocks { reason, redo }
+                }
+                (resolution, _) => resolution,
+            },
+        )
     }
 }
 
@@ -56,7 +66,7 @@ impl BranchJournal for FolderJournal {
         Box::pin(async move {
             match self.calls.prepare(transaction, &operation).await? {
                 // Votes in the same call, which saves one step of the state machine.
-                Resolution::Yes { redo } => self.checked_vote(transaction, redo).await,
+                Resolution::Yes { redo, result } => self.checked_vote(transaction, redo, result).await,
                 without_holds => Some(without_holds),
             }
         })
@@ -71,7 +81,7 @@ impl BranchJournal for FolderJournal {
     }
 
     fn vote(&self, transaction: TransactionId, redo: Bytes, _: PrepareRequest) -> Call<'_, Resolution> {
-        Box::pin(self.checked_vote(transaction, redo))
+        Box::pin(self.checked_vote(transaction, redo, None))
     }
 
     /// No other process can contradict a vote.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use unanimo_core::TransactionId;
+use unanimo_core::{Output, Reason, TransactionId};
 
 use super::binding::BindingTable;
 use crate::ResourceError;
@@ -32,6 +32,14 @@ pub enum Preparation {
         /// reads. Each Yes replaces it. The redo of `vote` is written to the journal before the Yes is sent.
         redo: Bytes,
     },
+    /// A Yes with a result for the initiator, which the participant records with the promise. The result of
+    /// `vote` replaces that of a one-shot `prepare`. In an interactive transaction only that of `vote` counts.
+    YesWith {
+        /// As in [`Yes`](Self::Yes).
+        redo: Bytes,
+        /// What the initiator gets if the transaction commits.
+        result: Output,
+    },
     /// The operation only read, and holds nothing. The branch takes no part in phase two, and does not
     /// receive the decision. Until the decision other transactions may change the data that was read.
     ReadOnly,
@@ -42,6 +50,32 @@ pub enum Preparation {
         /// "busy:" means that a retry may succeed.
         reason: String,
     },
+    /// A No with a cause, such as [`Reason::busy`], or with a typed refusal, from [`Reason::refuse`].
+    /// [`No`](Self::No) is its short form.
+    NoWith(Reason),
+}
+
+impl From<Reason> for Preparation {
+    fn from(reason: Reason) -> Self {
+        Self::NoWith(reason)
+    }
+}
+
+impl From<Preparation> for unanimo_core::Resolution {
+    fn from(preparation: Preparation) -> Self {
+        match preparation {
+            Preparation::Yes { redo } => Self::Yes { redo, result: None },
+            Preparation::YesWith { redo, result } => Self::Yes {
+                redo,
+                result: Some(result),
+            },
+            Preparation::ReadOnly => Self::ReadOnly,
+            Preparation::No { reason } => Self::No {
+                reason: reason.into(),
+            },
+            Preparation::NoWith(reason) => Self::No { reason },
+        }
+    }
 }
 
 /// Whether the effects of a commit are durable.

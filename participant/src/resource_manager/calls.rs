@@ -8,15 +8,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
-use unanimo_core::{BUSY, Operation, Resolution, TransactionId};
+use unanimo_core::{Cause, Operation, Reason, Resolution, TransactionId};
 
 use super::any_resource_manager::AnyResourceManager;
 use super::restore::PromiseRestorer;
 use super::stuck::{Release, StuckBranches, StuckCall};
-use super::supervisor::{CallFailure, CallSupervisor, error_text, truncate_reason};
+use super::supervisor::{CallFailure, CallSupervisor, error_text};
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::{LostPromise, OtherHolder};
-use crate::{Durable, LockHolder, Preparation, ResourceError, Settlement};
+use crate::{Durable, LockHolder, ResourceError, Settlement};
 
 /// The timeout is short, because an operator waits for the answer.
 const LOCK_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,11 +52,11 @@ pub(crate) enum PrepareAttempt {
     /// A No that may have come before the resource manager's check for such a promise, as in an exhausted
     /// pool or after a panic.
     UncheckedNo {
-        reason: String,
+        reason: Reason,
     },
     /// Another process is working on the branch, or the resource manager is unavailable.
     Retryable {
-        reason: String,
+        reason: Reason,
     },
 }
 
@@ -88,9 +88,9 @@ impl ResourceCalls {
     ) -> Option<Resolution> {
         Some(match self.try_prepare(transaction, operation).await? {
             PrepareAttempt::Conclusive(resolution) => resolution,
-            PrepareAttempt::UncheckedNo { reason } | PrepareAttempt::Retryable { reason } => Resolution::No {
-                reason: truncate_reason(reason),
-            },
+            PrepareAttempt::UncheckedNo { reason } | PrepareAttempt::Retryable { reason } => {
+                Resolution::No { reason }
+            }
         })
     }
 
@@ -110,27 +110,23 @@ impl ResourceCalls {
         let prepared = match self.supervisor.attempt(transaction, "prepare", call).await {
             Ok(Err(elsewhere)) => {
                 return Some(PrepareAttempt::Retryable {
-                    reason: elsewhere.to_string(),
+                    reason: Reason::busy(elsewhere),
                 });
             }
-            Ok(Ok(prepared)) => Ok(prepared),
+            Ok(Ok(prepared)) => Ok(Resolution::from(prepared)),
             Err(failure) => Err(failure),
         };
         let resolution = match prepared {
-            Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
+            Ok(Resolution::Yes { redo, .. }) if redo.len() > self.redo_bytes => {
                 let reason = self.oversized_redo(&redo);
                 // Boxed, like every rare path, to keep the future of each call small.
                 Box::pin(self.abort_unprepared(transaction, Some(redo))).await?;
                 return Some(PrepareAttempt::UncheckedNo { reason });
             }
-            Ok(Preparation::Yes { redo }) => Resolution::Yes { redo },
-            Ok(Preparation::ReadOnly) => Resolution::ReadOnly,
-            Ok(Preparation::No { reason }) if reason.starts_with(BUSY) => {
+            Ok(Resolution::No { reason }) if reason.cause() == Cause::Busy => {
                 return Some(PrepareAttempt::UncheckedNo { reason });
             }
-            Ok(Preparation::No { reason }) => Resolution::No {
-                reason: truncate_reason(reason),
-            },
+            Ok(resolution) => resolution,
             Err(failure) => {
                 let is_unavailable = matches!(failure, CallFailure::Unavailable(_));
                 let reason = self.supervisor.reason_if_survivable(failure)?;
@@ -156,62 +152,77 @@ impl ResourceCalls {
         let (redo, operation) = (redo.clone(), operation.to_shared());
         let call = async {
             match self.manager.extend(transaction, redo, operation).await {
-                Err(ResourceError::Failed { source }) if source.is::<OtherHolder>() => Ok(Preparation::No {
-                    reason: source.to_string(),
-                }),
+                Err(ResourceError::Failed { source }) if source.is::<OtherHolder>() => {
+                    Ok(Reason::busy(source).into())
+                }
                 extended => extended,
             }
         };
-        let reason = match self.supervisor.attempt(transaction, "extend", call).await {
-            Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
+        let extended = self.supervisor.attempt(transaction, "extend", call).await;
+        Some(match extended.map(Resolution::from) {
+            Ok(Resolution::Yes { redo, .. }) if redo.len() > self.redo_bytes => {
                 // `abort` needs the new redo, because only the new redo names the holds of this operation.
                 let reason = self.oversized_redo(&redo);
-                return Some(Resolution::NoWithLocks { reason, redo });
+                Resolution::NoWithLocks { reason, redo }
             }
-            Ok(Preparation::Yes { redo }) => return Some(Resolution::Yes { redo }),
-            Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
-            Ok(Preparation::No { reason }) => reason,
-            Err(failure) => self.supervisor.reason_if_survivable(failure)?,
-        };
-        Some(Resolution::No {
-            reason: truncate_reason(reason),
+            Ok(resolution) => resolution,
+            Err(failure) => Resolution::No {
+                reason: self.supervisor.reason_if_survivable(failure)?,
+            },
         })
     }
 
-    /// Calls `vote` for a branch that has holds. None if the participant stops, which leaves the result
-    /// unknown.
-    pub(crate) async fn vote(&self, transaction: TransactionId, work_redo: Bytes) -> Option<Resolution> {
+    /// Calls `vote` for a branch that has holds, and perhaps a result. None if the participant stops, which
+    /// leaves the vote unknown.
+    pub(crate) async fn vote(
+        &self,
+        transaction: TransactionId,
+        work_redo: Bytes,
+        work_result: Option<unanimo_core::Output>,
+    ) -> Option<Resolution> {
         let redo = work_redo.clone();
         let call = async { self.manager.vote(transaction, redo).await };
-        let (reason, redo) = match self.supervisor.attempt(transaction, "vote", call).await {
-            Ok(Preparation::Yes { redo }) if redo.len() > self.redo_bytes => {
+        let (reason, redo) = match self
+            .supervisor
+            .attempt(transaction, "vote", call)
+            .await
+            .map(Resolution::from)
+        {
+            Ok(Resolution::Yes { redo, .. }) if redo.len() > self.redo_bytes => {
                 (self.oversized_redo(&redo), redo)
             }
-            Ok(Preparation::Yes { redo }) => {
+            Ok(Resolution::Yes { redo, result }) => {
                 if redo.is_empty() && self.lacks_prepared.swap(false, Ordering::Relaxed) {
                     tracing::warn!(%transaction, "the resource manager votes Yes with an empty redo, but does not implement \
                         `ResourceManager::prepared`: transactions left prepared by a crash would keep their locks \
                         forever. Implement it");
                 }
-                return Some(Resolution::Yes { redo });
+                return Some(Resolution::Yes {
+                    redo,
+                    result: result.or(work_result),
+                });
             }
-            Ok(Preparation::ReadOnly) => return Some(Resolution::ReadOnly),
-            Ok(Preparation::No { reason }) => (reason, work_redo),
+            // The result has to be recorded, so the branch promises although it holds nothing.
+            Ok(Resolution::ReadOnly) if work_result.is_some() => {
+                return Some(Resolution::Yes {
+                    redo: work_redo,
+                    result: work_result,
+                });
+            }
+            Ok(Resolution::No { reason }) => (reason, work_redo),
+            Ok(resolution) => return Some(resolution),
             // The branch's holds are unknown after the failure, so `abort` has to release any that exist.
             Err(failure) => (self.supervisor.reason_if_survivable(failure)?, work_redo),
         };
-        Some(Resolution::NoWithLocks {
-            reason: truncate_reason(reason),
-            redo,
-        })
+        Some(Resolution::NoWithLocks { reason, redo })
     }
 
-    fn oversized_redo(&self, redo: &Bytes) -> String {
-        format!(
+    fn oversized_redo(&self, redo: &Bytes) -> Reason {
+        Reason::failed(format!(
             "the resource manager's redo has {} bytes, the limit of this participant is {}: return less, or raise redo_bytes",
             redo.len(),
             self.redo_bytes
-        )
+        ))
     }
 
     /// Calls `commit` until it succeeds. None if the participant stops, or if an operator has applied the

@@ -33,4 +33,4 @@ pub(crate) use pending_sync::{PendingCommit, PendingSync};
 pub(crate) use restore::PromiseRestorer;
 pub use stuck::{NotSetAside, SettleError, StuckBranch, StuckCall};
 pub(crate) use stuck::{Release, StuckBranches};
-pub(crate) use supervisor::{CallSupervisor, truncate_reason};
+pub(crate) use supervisor::CallSupervisor;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use unanimo_core::participant::Backoff;
-use unanimo_core::{BUSY, TransactionId, error_chain};
+use unanimo_core::{Reason, TransactionId, error_chain};
 use unanimo_trace::LogLimiter;
 
 use crate::backoff::Jitter;
@@ -178,11 +178,11 @@ impl CallSupervisor {
 
     /// Converts a failure into the reason for a No. After a storage failure, stops the participant and
     /// returns None.
-    pub(crate) fn reason_if_survivable(&self, failure: CallFailure) -> Option<String> {
+    pub(crate) fn reason_if_survivable(&self, failure: CallFailure) -> Option<Reason> {
         match failure {
             // The same operation may succeed later.
-            CallFailure::Unavailable(error) => Some(format!("{BUSY} {error}")),
-            CallFailure::Panicked(error) | CallFailure::PromiseLost(error) => Some(error),
+            CallFailure::Unavailable(error) => Some(Reason::busy(error)),
+            CallFailure::Panicked(error) | CallFailure::PromiseLost(error) => Some(Reason::failed(error)),
             CallFailure::Failed(failure) => self.fail_stop(failure),
         }
     }

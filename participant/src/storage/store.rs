@@ -418,7 +418,7 @@ mod tests {
         }
         let aborted = Record::Aborted {
             transaction: transaction(2),
-            reason: "no".to_owned(),
+            reason: "no".into(),
         };
         store.record_tombstone(&aborted).unwrap();
         assert_eq!(store.take_recorded(), [transaction(1)]);
@@ -466,6 +466,7 @@ mod tests {
                 redo: vec![0; 40].into(),
                 deadline: Timestamp::from_unix_ms(n),
                 prepared_at: Timestamp::from_unix_ms(n),
+                result: None,
             };
             store
                 .record(transaction(n), &Record::Prepared(transaction(n), prepared))

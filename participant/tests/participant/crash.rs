@@ -60,7 +60,7 @@ async fn run(peer: Peer, history: SharedHistory, tx: TransactionId, plan: Plan) 
     };
     let vote = peer.prepare(tx, operation).await.ok()?;
     match vote.vote {
-        Vote::Yes => {
+        Vote::Yes | Vote::YesWith(_) => {
             assert_ne!(
                 plan,
                 Plan::AbortFirst,

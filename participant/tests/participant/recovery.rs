@@ -379,7 +379,7 @@ async fn records_that_contradict_each_other_are_refused() {
     };
     let aborted = Record::Aborted {
         transaction: tx,
-        reason: "no".to_owned(),
+        reason: "no".into(),
     };
     let committed = Record::Committed {
         transaction: tx,
@@ -389,7 +389,7 @@ async fn records_that_contradict_each_other_are_refused() {
     // Puts the contradicting records so far apart that replay reads them in different batches.
     far_apart.extend((2..1500).map(|n| Record::Aborted {
         transaction: transaction(n),
-        reason: String::new(),
+        reason: String::new().into(),
     }));
     far_apart.push(aborted.clone());
     for records in [vec![started(1), aborted, committed], far_apart] {

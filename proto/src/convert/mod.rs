@@ -4,6 +4,7 @@ mod decisions;
 mod inquiry;
 mod members;
 mod outcome;
+pub(crate) mod outputs;
 mod participant_answers;
 mod participant_calls;
 mod prepare;
@@ -27,6 +28,7 @@ pub use members::{
 };
 pub(crate) use members::{decode_names, encode_keys, names_from_wire};
 pub use outcome::Outcome;
+pub use outputs::{initiator_vote_from_wire, initiator_vote_to_wire};
 pub use participant_answers::{
     ParticipantAnswer, ParticipantReply, answers_from_wire, answers_to_wire, malformed_answer,
 };

@@ -1,8 +1,9 @@
 //! Outcomes for initiators, and the reasons of aborts.
 
 use unanimo_core::coordinator::AnswerWhen;
-use unanimo_core::{AbortReason, Decision, Members};
+use unanimo_core::{AbortReason, Decision, Members, Results};
 
+use super::outputs::{cause_to_wire, reason_of_parts, results_from_wire, results_to_wire, value_to_wire};
 use super::{MalformedMessage, members_to_wire, names_from_wire, participant_from_wire};
 use crate::v1;
 
@@ -37,13 +38,29 @@ impl TryFrom<Option<v1::Outcome>> for Outcome {
 }
 
 impl v1::Outcome {
-    /// A commit whose answer has waited for the members, with those that have not applied it in time.
-    pub fn applied_except(unapplied: &Members) -> Self {
-        let visibility = Some(v1::committed::Visibility {
-            unapplied: members_to_wire(unapplied),
-        });
+    /// A commit with its results. If its answer has waited for the members, `unapplied` are those that have
+    /// not applied it in time.
+    pub fn committed(results: &Results, unapplied: Option<&Members>) -> Self {
+        let committed = v1::Committed {
+            visibility: unapplied.map(|unapplied| v1::committed::Visibility {
+                unapplied: members_to_wire(unapplied),
+            }),
+            results: results_to_wire(results),
+        };
         Self {
-            outcome: Some(v1::outcome::Outcome::Committed(v1::Committed { visibility })),
+            outcome: Some(v1::outcome::Outcome::Committed(committed)),
+        }
+    }
+
+    /// The results of a commit. Empty for an abort.
+    ///
+    /// # Errors
+    ///
+    /// A name is malformed.
+    pub fn results(&self) -> Result<Results, MalformedMessage> {
+        match &self.outcome {
+            Some(v1::outcome::Outcome::Committed(committed)) => results_from_wire(committed.results.clone()),
+            Some(v1::outcome::Outcome::Aborted(_)) | None => Ok(Results::new()),
         }
     }
 
@@ -56,6 +73,7 @@ impl v1::Outcome {
     pub fn unapplied(&self) -> Result<Option<Members>, MalformedMessage> {
         let Some(v1::outcome::Outcome::Committed(v1::Committed {
             visibility: Some(visibility),
+            ..
         })) = &self.outcome
         else {
             return Ok(None);
@@ -93,10 +111,12 @@ pub(super) fn aborted_to_wire(reason: AbortReason) -> v1::Aborted {
     } else {
         v1::aborted::Later::Refused
     };
+    let cause = cause_to_wire(reason.cause());
     let reason = match reason {
         AbortReason::VotedNo { participant, reason } => Reason::VotedNo(VotedNo {
             participant: participant.as_str().into(),
-            reason,
+            reason: reason.to_string(),
+            value: value_to_wire(&reason),
         }),
         AbortReason::DeadlinePassed { missing } => Reason::DeadlinePassed(DeadlinePassed {
             missing: members_to_wire(&missing),
@@ -107,6 +127,7 @@ pub(super) fn aborted_to_wire(reason: AbortReason) -> v1::Aborted {
     v1::Aborted {
         reason: Some(v1::AbortReason { reason: Some(reason) }),
         later: later.into(),
+        cause,
     }
 }
 
@@ -117,7 +138,7 @@ pub(super) fn reason_from_wire(aborted: v1::Aborted) -> Result<AbortReason, Malf
         match aborted.reason.and_then(|reason| reason.reason).ok_or(missing)? {
             Reason::VotedNo(no) => AbortReason::VotedNo {
                 participant: participant_from_wire(&no.participant)?,
-                reason: no.reason,
+                reason: reason_of_parts(no.reason, aborted.cause, no.value),
             },
             Reason::DeadlinePassed(passed) => AbortReason::DeadlinePassed {
                 missing: names_from_wire("missing", &passed.missing)?,

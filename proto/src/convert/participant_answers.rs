@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use tonic::Status;
 use unanimo_core::table::Witness;
-use unanimo_core::{ClusterId, Generation, ParticipantId, Position, TransactionId, Vote};
+use unanimo_core::{ClusterId, Generation, Output, ParticipantId, Position, TransactionId, Vote};
 
 use super::NumberedMessage;
 use super::prepare::{promise_from_wire, promise_to_wire};
 use super::{MalformedMessage, PrepareVote, error_from_wire, error_to_wire, participant_from_wire};
 use crate::v1;
 use crate::v1::participant_answer::{self as wire, Answer};
-use crate::v1::prepare_reply::{No, ReadOnly};
+use crate::v1::prepare_reply::ReadOnly;
 
 /// The answer of a participant, with its sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,12 +57,16 @@ type AnswerResult = Result<ParticipantAnswer, Status>;
 pub fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1::ParticipantAnswers {
     let mut last = None;
     let write = |(number, answered): NumberedMessage<AnswerResult>| {
-        let (promise, holder) = match &answered {
+        let (promise, holder, result) = match &answered {
             Ok(ParticipantAnswer {
                 reply: ParticipantReply::Voted(vote),
                 ..
-            }) => (vote.promise, vote.holder.clone()),
-            Ok(_) | Err(_) => (None, None),
+            }) => (
+                vote.promise,
+                vote.holder.clone(),
+                vote.vote.result().map(Output::to_shared),
+            ),
+            Ok(_) | Err(_) => (None, None, None),
         };
         let (sender, answer) = match answered {
             Ok(answer) => write(&mut last, answer),
@@ -74,6 +78,7 @@ pub fn answers_to_wire(answers: Vec<NumberedMessage<AnswerResult>>) -> v1::Parti
             answer: Some(answer),
             promise: promise_to_wire(promise),
             holder,
+            result,
         }
     };
     v1::ParticipantAnswers {
@@ -93,12 +98,12 @@ pub fn answers_from_wire(answers: v1::ParticipantAnswers) -> Vec<NumberedMessage
 fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::Sender>, Answer) {
     let (witness, reply) = match answer.reply {
         ParticipantReply::Voted(PrepareVote { vote, witness, .. }) => match vote {
-            Vote::Yes => {
+            Vote::Yes | Vote::YesWith(_) => {
                 let witness = witness.unwrap_or_default();
                 (Some(witness), Answer::Yes(witness.position.0))
             }
             Vote::ReadOnly => (None, Answer::ReadOnly(ReadOnly {})),
-            Vote::No { reason } => (None, Answer::No(No { reason })),
+            Vote::No { reason } => (None, Answer::No((&reason).into())),
         },
         ParticipantReply::Committed { reached } => {
             let position = reached.map(|reached| reached.position.0);
@@ -131,6 +136,7 @@ fn write(last: &mut Option<Sender>, answer: ParticipantAnswer) -> (Option<wire::
 fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResult {
     let missing = |field| malformed_answer(MalformedMessage::Missing { field });
     let (promise, holder) = (promise_from_wire(answer.promise()), answer.holder);
+    let yes = Vote::promising(answer.result.map(Output::new));
     if let Some(sender) = answer.sender {
         *last = None;
         *last = Some(sender.try_into().map_err(malformed_answer)?);
@@ -144,18 +150,18 @@ fn read(last: &mut Option<Sender>, answer: v1::ParticipantAnswer) -> AnswerResul
         generation: sender.generation,
         position: Position(position),
     };
-    let voted = |vote, witness, promise| {
+    let voted = |vote: Vote, witness, promise| {
         ParticipantReply::Voted(PrepareVote {
-            holder: holder.filter(|_| vote == Vote::Yes),
+            holder: holder.filter(|_| vote.is_yes()),
             vote,
             witness,
             promise,
         })
     };
     let reply = match answer {
-        Answer::Yes(position) => voted(Vote::Yes, Some(witness(position)), promise),
+        Answer::Yes(position) => voted(yes, Some(witness(position)), promise),
         Answer::ReadOnly(ReadOnly {}) => voted(Vote::ReadOnly, None, None),
-        Answer::No(No { reason }) => voted(Vote::No { reason }, None, None),
+        Answer::No(no) => voted(Vote::No { reason: no.into() }, None, None),
         Answer::Committed(wire::Committed { position }) => ParticipantReply::Committed {
             reached: position.map(witness),
         },
@@ -184,10 +190,15 @@ impl ParticipantAnswer {
                     generation: Generation(yes.generation),
                     position: Position(yes.position),
                 };
-                (Vote::Yes, Some(witness), promise_from_wire(yes.promise()))
+                let promise = promise_from_wire(yes.promise());
+                (
+                    Vote::promising(yes.result.map(Output::new)),
+                    Some(witness),
+                    promise,
+                )
             }
             WireVote::ReadOnly(ReadOnly {}) => (Vote::ReadOnly, None, None),
-            WireVote::No(No { reason }) => (Vote::No { reason }, None, None),
+            WireVote::No(no) => (Vote::No { reason: no.into() }, None, None),
         };
         let voted = ParticipantReply::Voted(PrepareVote {
             vote,

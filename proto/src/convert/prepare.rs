@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    ClusterId, Generation, Members, Operation, ParticipantId, PromiseState, Receipt, Receipts, RequestHash,
-    TransactionId, Vote,
+    ClusterId, Generation, Members, Operation, Output, ParticipantId, PromiseState, Receipt, Receipts,
+    RequestHash, TransactionId, Vote,
 };
 
 use super::{
@@ -101,18 +101,17 @@ impl PrepareVote {
         participant: &ParticipantId,
         transaction: TransactionId,
     ) -> v1::PrepareReply {
-        use v1::prepare_reply::{No, ReadOnly, Vote as WireVote, Yes};
+        use v1::prepare_reply::{ReadOnly, Vote as WireVote, Yes};
         let witness = self.witness.unwrap_or_default();
         let vote = match &self.vote {
-            Vote::Yes => WireVote::Yes(Yes {
+            Vote::Yes | Vote::YesWith(_) => WireVote::Yes(Yes {
+                result: self.vote.result().map(Output::to_shared),
                 generation: witness.generation.0,
                 position: witness.position.0,
                 promise: promise_to_wire(self.promise),
             }),
             Vote::ReadOnly => WireVote::ReadOnly(ReadOnly {}),
-            Vote::No { reason } => WireVote::No(No {
-                reason: reason.clone(),
-            }),
+            Vote::No { reason } => WireVote::No(reason.into()),
         };
         v1::PrepareReply {
             cluster: cluster.as_str().into(),

@@ -11,8 +11,10 @@ use unanimo_core::{
 
 use super::administration::{optional_identity_from_disk, optional_identity_to_disk};
 use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
+use crate::convert::outputs::{reason_of_parts, stored_cause, value_to_wire};
 use crate::convert::{decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire};
 use crate::{MalformedMessage, internal as disk};
+use unanimo_core::Output;
 
 /// Encodes a record of a participant's journal. Started and Closed records name the journal's owner.
 pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -> Bytes {
@@ -51,7 +53,9 @@ pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -
         }
         Record::Aborted { transaction, reason } => on_disk::Record::Aborted(on_disk::Aborted {
             transaction: transaction_to_disk(*transaction),
-            reason: reason.clone(),
+            reason: reason.to_string(),
+            cause: stored_cause(reason),
+            value: value_to_wire(reason),
         }),
     };
     disk::ParticipantRecord { record: Some(kind) }
@@ -88,12 +92,15 @@ fn encode_prepared(transaction: TransactionId, prepared: &Prepared, identity: &[
         Field::Number(prepared.deadline.unix_ms()),
         Field::Number(prepared.prepared_at.unix_ms()),
         Field::Bytes(identity),
+        Field::Bytes(prepared.result.as_ref().map_or(&[], Output::as_bytes)),
     ];
-    let [without_identity @ .., _] = &fields;
-    match identity {
-        [] => encode_fields(7, without_identity),
-        _ => encode_fields(7, &fields),
-    }
+    // Trailing fields without a value are left out.
+    let present = match (&prepared.result, identity) {
+        (Some(_), _) => fields.len(),
+        (None, []) => fields.len() - 2,
+        (None, _) => fields.len() - 1,
+    };
+    encode_fields(7, &fields[..present])
 }
 
 fn prepared_from_disk(prepared: disk::participant_record::Prepared) -> Result<Prepared, MalformedMessage> {
@@ -102,6 +109,7 @@ fn prepared_from_disk(prepared: disk::participant_record::Prepared) -> Result<Pr
         members: decode_members("members", prepared.members.as_ref())?,
         request_hash: hash_from_wire(&prepared.request_hash)?,
         redo: prepared.redo,
+        result: prepared.result.map(Output::new),
         deadline: Timestamp::from_unix_ms(prepared.deadline_unix_ms),
         prepared_at: Timestamp::from_unix_ms(prepared.prepared_at_unix_ms),
     })
@@ -184,7 +192,7 @@ pub fn decode_participant_record(bytes: &[u8]) -> Result<(Option<ParticipantId>,
         },
         on_disk::Record::Aborted(aborted) => Record::Aborted {
             transaction: transaction_from_disk(&aborted.transaction)?,
-            reason: aborted.reason,
+            reason: reason_of_parts(aborted.reason, aborted.cause, aborted.value),
         },
     };
     Ok((None, record))
@@ -201,7 +209,9 @@ pub fn encode_finished_branch(branch: &Branch) -> Option<Vec<u8>> {
             request_hash: hash_to_wire(*request_hash),
         }),
         Finish::Aborted { reason } => on_disk::Finish::Aborted(on_disk::Aborted {
-            reason: reason.clone(),
+            reason: reason.to_string(),
+            cause: stored_cause(reason),
+            value: value_to_wire(reason),
         }),
         // Read-only votes are kept in memory only: losing one costs at most an abort.
         Finish::ReadOnly { .. } => return None,
@@ -218,7 +228,7 @@ pub fn decode_finished_branch(transaction: TransactionId, bytes: &[u8]) -> Resul
             request_hash: hash_from_wire(&committed.request_hash)?,
         },
         on_disk::Finish::Aborted(aborted) => Finish::Aborted {
-            reason: aborted.reason,
+            reason: reason_of_parts(aborted.reason, aborted.cause, aborted.value),
         },
     };
     Ok(Branch::finished(transaction, finish))

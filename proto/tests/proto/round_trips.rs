@@ -144,7 +144,13 @@ fn answer() -> impl Strategy<Value = ParticipantAnswer> {
             let reply = match kind {
                 0 => voted(Vote::Yes, Some(witness), promise),
                 1 => voted(Vote::ReadOnly, None, None),
-                2 => voted(Vote::No { reason }, None, None),
+                2 => voted(
+                    Vote::No {
+                        reason: reason.into(),
+                    },
+                    None,
+                    None,
+                ),
                 3 => ParticipantReply::Committed {
                     reached: Some(witness),
                 },
@@ -171,8 +177,10 @@ fn hash() -> impl Strategy<Value = RequestHash> {
 
 fn reason() -> impl Strategy<Value = AbortReason> {
     prop_oneof![
-        (participant(), ".{0,20}")
-            .prop_map(|(participant, reason)| AbortReason::VotedNo { participant, reason }),
+        (participant(), ".{0,20}").prop_map(|(participant, reason)| AbortReason::VotedNo {
+            participant,
+            reason: reason.into()
+        }),
         members().prop_map(|missing| AbortReason::DeadlinePassed { missing }),
         Just(AbortReason::Requested),
         Just(AbortReason::Presumed),
@@ -220,6 +228,7 @@ fn command() -> impl Strategy<Value = Command> {
                     unacknowledged,
                     witnesses: [(voter, witness)].into(),
                     decided_at: Timestamp::from_unix_ms(at),
+                    results: Default::default(),
                 })
             },
         );
@@ -244,7 +253,11 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let forget =
         prop::collection::vec(transaction(), 0..4).prop_map(|transactions| Command::Forget { transactions });
-    let bind = (key(), binding()).prop_map(|(key, binding)| Command::Bind { key, binding });
+    let bind = (key(), binding()).prop_map(|(key, binding)| Command::Bind {
+        key,
+        binding,
+        after: None,
+    });
     let slot = (key(), prop::option::of(client())).prop_map(|(key, client)| KeySlot { key, client });
     let release =
         prop::collection::vec((slot, transaction()), 0..4).prop_map(|keys| Command::Release { keys });
@@ -285,6 +298,7 @@ fn binding() -> impl Strategy<Value = KeyBinding> {
         request_hash,
         owner,
         others,
+        attempt: Default::default(),
     })
 }
 
@@ -353,6 +367,7 @@ fn record() -> impl Strategy<Value = Record> {
                     redo: Bytes::from(redo),
                     deadline: Timestamp::from_unix_ms(deadline),
                     prepared_at: Timestamp::from_unix_ms(prepared_at),
+                    result: None,
                 };
                 Record::Prepared(transaction, prepared)
             },
@@ -361,8 +376,10 @@ fn record() -> impl Strategy<Value = Record> {
         transaction,
         request_hash,
     });
-    let aborted =
-        (transaction(), ".{0,20}").prop_map(|(transaction, reason)| Record::Aborted { transaction, reason });
+    let aborted = (transaction(), ".{0,20}").prop_map(|(transaction, reason)| Record::Aborted {
+        transaction,
+        reason: reason.into(),
+    });
     let registered =
         (any::<u64>(), prop::option::of(identity())).prop_map(|(generation, identity)| Record::Registered {
             generation: Generation(generation),
@@ -402,7 +419,7 @@ proptest! {
     ) {
         let [decided_at, recorded] = at.map(Timestamp::from_unix_ms);
         let unacknowledged = members.iter().skip(1).cloned().collect();
-        let record = DecisionRecord { decision, request_hash, members, unacknowledged, decided_at, recorded };
+        let record = DecisionRecord { decision, request_hash, members, unacknowledged, decided_at, recorded, results: Default::default(), };
         prop_assert_eq!(decode_decision_record(&encode_decision_record(&record)).unwrap(), record);
     }
 
@@ -435,7 +452,7 @@ proptest! {
 
     #[test]
     fn finished_branches_round_trip(transaction in transaction(), request_hash in hash(), reason in ".{0,20}") {
-        for finish in [Finish::Committed { request_hash }, Finish::Aborted { reason }] {
+        for finish in [Finish::Committed { request_hash }, Finish::Aborted { reason: reason.into() }] {
             let branch = Branch::finished(transaction, finish);
             let bytes = encode_finished_branch(&branch).unwrap();
             prop_assert_eq!(decode_finished_branch(transaction, &bytes).unwrap(), branch);
@@ -486,7 +503,7 @@ proptest! {
         let receipt = operation.is_none().then(|| receipt(epoch));
         let message = PrepareMessage { transaction, participant, members, request_hash, operation, receipt, remaining, epoch, watermark };
         prop_assert_eq!(&PrepareMessage::try_from(message.to_wire(&cluster)).unwrap(), &message);
-        let votes = [(Vote::Yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason }, None, None)];
+        let votes = [(Vote::Yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason: reason.into() }, None, None)];
         for (vote, witness, promise) in votes {
             let vote = PrepareVote { vote, witness, promise, holder: None };
             let wire = vote.to_wire(&cluster, &message.participant, transaction);

@@ -200,12 +200,12 @@ impl<R: Reservation> Reservations<R> {
         let refused = match voted.map_err(|_| database.operation_timed_out())? {
             // The SQL transaction stays open, because the record of the promise and the reservation are
             // committed together.
-            Ok(Vote::Yes) if shares_journal => {
+            Ok(Vote::Yes | Vote::YesWith(_)) if shares_journal => {
                 call.finish(Some(Branch::Held(session, bytes)));
                 let redo = Redo::Reserved.to_bytes();
                 return Ok(Preparation::Yes { redo });
             }
-            Ok(Vote::Yes) => {
+            Ok(Vote::Yes | Vote::YesWith(_)) => {
                 let reservation = table::reservation(database.names(), transaction, &bytes);
                 match with_timeout(session.commit(table::RESERVE, reservation)).await? {
                     Ok(()) => {
@@ -235,7 +235,7 @@ impl<R: Reservation> Reservations<R> {
                     Err(failure) => failure,
                 }
             }
-            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
             Err(failure) => failure,
         };
         report_if_ended(database.names(), transaction, &refused);

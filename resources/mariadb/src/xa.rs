@@ -127,7 +127,7 @@ impl Xa {
         // There is no result if another resource manager received the ticket, because the queries then never
         // ran.
         read.try_recv().map_err(|_| JoinError::Refused {
-            reason: "the enlistment belongs to a participant with another resource manager".to_owned(),
+            reason: "the enlistment belongs to a participant with another resource manager".into(),
         })
     }
 

@@ -187,7 +187,7 @@ impl<D: Driver> PostgresManager<D> {
         enlistment.join(ticket.operation.clone()).await?;
         // The channel is empty if the join went to another resource manager, which cannot run these queries.
         read.try_recv().map_err(|_| JoinError::Refused {
-            reason: "the enlistment belongs to a participant with another resource manager".to_owned(),
+            reason: "the enlistment belongs to a participant with another resource manager".into(),
         })
     }
 

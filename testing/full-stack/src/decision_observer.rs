@@ -250,6 +250,7 @@ mod tests {
             unacknowledged: unanimo_core::Members::default(),
             decided_at: Timestamp::from_unix_ms(1),
             recorded: Timestamp::default(),
+            results: Default::default(),
         };
         unanimo_proto::storage::encode_decision_record(&record)
     }

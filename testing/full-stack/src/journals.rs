@@ -127,6 +127,7 @@ mod tests {
             redo: bytes::Bytes::from(vec![0; 300]),
             deadline: Timestamp::from_unix_ms(9000),
             prepared_at: Timestamp::from_unix_ms(100 + number),
+            result: None,
         };
         Record::Prepared(tx(number), prepared)
     }
@@ -167,7 +168,7 @@ mod tests {
         };
         let aborted = Record::Aborted {
             transaction: tx(2),
-            reason: "no".to_owned(),
+            reason: "no".into(),
         };
         let mut records = vec![
             started,

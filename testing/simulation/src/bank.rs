@@ -54,18 +54,19 @@ impl Bank {
         let text = std::str::from_utf8(operation.as_bytes()).unwrap_or("");
         match Move::parse(text) {
             Some(Move::By(by)) if by < 0 && self.free() + by < 0 => Resolution::No {
-                reason: "not enough".to_owned(),
+                reason: "not enough".into(),
             },
             Some(Move::By(by)) => {
                 let held = self.holds.entry(transaction).or_insert(0);
                 *held += by;
                 Resolution::Yes {
                     redo: Bytes::from(held.to_string().into_bytes()),
+                    result: None,
                 }
             }
             Some(Move::Read) => Resolution::ReadOnly,
             Some(Move::Refused) | None => Resolution::No {
-                reason: "refused".to_owned(),
+                reason: "refused".into(),
             },
         }
     }
@@ -118,7 +119,7 @@ mod tests {
     fn holds_prevent_double_spending_and_commit_is_idempotent() {
         let mut bank = Bank::new(10);
         let first = bank.prepare(transaction(1), &operation("-7"));
-        assert!(matches!(first, Resolution::Yes { redo } if redo == "-7"));
+        assert!(matches!(first, Resolution::Yes { redo , ..} if redo == "-7"));
         let second = bank.prepare(transaction(2), &operation("-4"));
         assert!(matches!(second, Resolution::No { .. }));
         bank.crash();
@@ -138,7 +139,7 @@ mod tests {
         let mut bank = Bank::new(10);
         bank.prepare(transaction(1), &operation("-7"));
         let more = bank.prepare(transaction(1), &operation("-3"));
-        assert!(matches!(more, Resolution::Yes { redo } if redo == "-10"));
+        assert!(matches!(more, Resolution::Yes { redo , ..} if redo == "-10"));
         bank.abort(transaction(1));
         assert_eq!(bank.free(), 10);
     }

@@ -205,11 +205,11 @@ impl Participants {
                 let (vote, witness) = match vote {
                     Vote::No { reason } => (
                         Vote::No {
-                            reason: truncate_reason(&reason),
+                            reason: reason.with_text(truncate_reason(&reason)),
                         },
                         None,
                     ),
-                    Vote::Yes | Vote::ReadOnly => (vote, witness),
+                    Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly => (vote, witness),
                 };
                 Ok(TransactionInput::Voted {
                     participant,

@@ -10,32 +10,61 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use unanimo_core::coordinator::{self, AnswerWhen};
 use unanimo_core::table::DecisionRecord;
-use unanimo_core::{Members, TransactionId};
+use unanimo_core::{Members, Results, TransactionId};
 
-use crate::driver::Driver;
 use crate::driver::state::active_transactions::ActiveTransaction;
+use crate::driver::{Driver, DriverError};
 
 /// Interval at which a waiting answer reads the table again.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Driver {
-    /// Waits until the members of a committed transaction have applied it, and returns those that have not in
-    /// time. None if the answer does not wait, or the table cannot be read: the commit is reported all the
-    /// same.
+    /// Returns the results of a committed transaction once its members have applied it, and the members that
+    /// have not in time. Those are None if the answer does not wait.
     pub(crate) async fn until_applied(
         &self,
         transaction: TransactionId,
         when: AnswerWhen,
         until_deadline: Option<Duration>,
+    ) -> Result<(Results, Option<Members>), DriverError> {
+        let record = self.shared.table.record(transaction)?;
+        let results = match &record {
+            Some(record) => record.results.clone(),
+            None => {
+                // The retention window has ended since the caller read the decision.
+                let horizon = self.shared.table.horizon()?;
+                if horizon.has_closed(transaction) {
+                    let watermark = horizon.watermark;
+                    return Err(DriverError::Expired {
+                        transaction,
+                        watermark,
+                    });
+                }
+                Results::new()
+            }
+        };
+        let unapplied = match when.at(self.shared.level()) {
+            AnswerWhen::Applied => self.wait_for_members(transaction, record, until_deadline).await,
+            AnswerWhen::Decided => None,
+        };
+        Ok((results, unapplied))
+    }
+
+    /// None if the table cannot be read: the commit is reported all the same.
+    async fn wait_for_members(
+        &self,
+        transaction: TransactionId,
+        mut first_read: Option<DecisionRecord>,
+        until_deadline: Option<Duration>,
     ) -> Option<Members> {
-        if when.at(self.shared.level()) == AnswerWhen::Decided {
-            return None;
-        }
         let _waiting = self.requests.waiting_answers.token();
         let end = Instant::now() + coordinator::applied_wait(until_deadline);
         let mut applied = Members::new();
         loop {
-            let record = self.shared.table.record(transaction).ok()?;
+            let record = match first_read.take() {
+                Some(record) => Some(record),
+                None => self.shared.table.record(transaction).ok()?,
+            };
             let (unapplied, now) = (coordinator::unapplied(record.as_ref(), &applied), Instant::now());
             let Some(record) = record.filter(|_| !unapplied.is_empty() && now < end) else {
                 return Some(unapplied);

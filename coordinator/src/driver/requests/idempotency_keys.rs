@@ -1,61 +1,134 @@
-//! Requests under idempotency keys (R12).
+//! Requests and queries under idempotency keys (R12).
 
-use unanimo_core::coordinator::{CommitRequest, Freshness, KeyStep, bind_key, resolve_key};
-use unanimo_core::table::{Command, CommandResult, HolderId, KeyBinding, Level};
-use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, TransactionId};
+use unanimo_core::attempt::Attempt;
+use unanimo_core::coordinator::{
+    ClientKey, CommitRequest, Freshness, KeyQueryStep, KeyResolution, KeyStep, KeyedRequest, bind_key,
+    query_key, resolve_key,
+};
+use unanimo_core::table::{Command, CommandResult, KeyBinding, Level};
+use unanimo_core::{Decision, Receipts, TransactionId, Vote};
 
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError, Timing};
 
-impl Driver {
-    /// Runs a one-shot request under an idempotency key of this client. The first request binds the key to
-    /// its transaction, and later ones get the decision of that transaction. Returns the transaction and its
-    /// decision. Without TLS, client and holder are None.
-    pub(crate) async fn submit_with_key(
-        &self,
-        key: (IdempotencyKey, Option<ClientId>, Option<HolderId>),
-        transaction: TransactionId,
-        request: &Request,
-        timing: Timing,
-    ) -> Result<(TransactionId, Decision), DriverError> {
-        let (binding, slot) = self.bind(key, transaction, request).await?;
-        if let Some(decision) = resolve_key(&*self.shared, &binding, transaction, request)? {
-            return Ok((transaction, decision));
+/// The transaction whose decision answers a request. Under a key it may be that of an earlier request.
+pub(crate) struct DecidedAttempt {
+    pub(crate) transaction: TransactionId,
+    pub(crate) decision: Decision,
+    pub(crate) attempt: Attempt,
+}
+
+impl DecidedAttempt {
+    /// A transaction that no other attempt may follow.
+    pub(crate) fn only(transaction: TransactionId, decision: Decision) -> Self {
+        Self {
+            transaction,
+            decision,
+            attempt: Attempt::Only,
         }
-        let bound = CommitRequest::one_shot(binding.transaction, request);
-        let decision = self.join_or_start(bound, timing, slot).await?;
-        Ok((binding.transaction, decision))
+    }
+}
+
+impl Driver {
+    /// Runs a request under an idempotency key. The request binds the key to its transaction if the key is
+    /// unused or passes, and otherwise gets the decision of the bound transaction.
+    pub(crate) async fn commit_with_key(
+        &self,
+        keyed: KeyedRequest<'_>,
+        timing: Timing,
+    ) -> Result<DecidedAttempt, DriverError> {
+        if *keyed.attempt != Attempt::Only {
+            self.require_attempts()?;
+        }
+        let own = keyed.request.transaction;
+        if let Attempt::Interactive {
+            members,
+            vote: Vote::No { .. },
+        } = keyed.attempt
+            && self.abort(own, members.clone()).await?.is_commit()
+        {
+            return Ok(DecidedAttempt::only(own, Decision::Commit));
+        }
+        let (binding, slot) = self.bind(&keyed).await?;
+        let transaction = binding.transaction;
+        let decision = match resolve_key(&*self.shared, &binding, &keyed)? {
+            KeyResolution::Run => {
+                let bound = keyed.request.under(transaction);
+                self.join_or_start(bound, timing, slot).await?
+            }
+            KeyResolution::Adopt(members) => {
+                let no_receipts = Receipts::new();
+                self.commit(transaction, members, &no_receipts, timing).await?
+            }
+            KeyResolution::Decided(decision) => decision,
+            KeyResolution::Outlived(decision) => return Ok(DecidedAttempt::only(own, decision)),
+        };
+        Ok(DecidedAttempt {
+            transaction,
+            decision,
+            attempt: binding.attempt,
+        })
     }
 
-    /// Binds a key to this transaction, unless the key is already bound. Returns the binding, and the
-    /// in-flight slot if the caller has to start this transaction.
+    /// The latest transaction under a key, and its decision if it has one. None if the key is unused.
+    pub(crate) async fn outcome_of_key(
+        &self,
+        key: &ClientKey,
+    ) -> Result<Option<(KeyBinding, Option<Decision>)>, DriverError> {
+        let mut freshness = Freshness::Applied;
+        loop {
+            let found = match query_key(&*self.shared, key, freshness)? {
+                KeyQueryStep::Bound(binding, decision) => Some((binding, decision)),
+                KeyQueryStep::Unused => None,
+                KeyQueryStep::ReadBarrier => {
+                    freshness = self.shared.confirm_leadership().await?;
+                    continue;
+                }
+            };
+            // The caller concludes from an answer that every node knows keys in a `Commit`.
+            return self.require_attempts().map(|()| found);
+        }
+    }
+
+    fn require_attempts(&self) -> Result<(), DriverError> {
+        match self.shared.level() {
+            level if level >= Level::ANSWERS => Ok(()),
+            level => Err(DriverError::LevelTooLow {
+                feature: "a key with several attempts, or its lookup,",
+                needed: Level::ANSWERS,
+                level,
+            }),
+        }
+    }
+
+    /// Binds a key to the request's transaction, unless the key stays bound to another. Returns the binding,
+    /// and the in-flight slot if the caller has to start its transaction.
     async fn bind(
         &self,
-        (key, client, holder): (IdempotencyKey, Option<ClientId>, Option<HolderId>),
-        transaction: TransactionId,
-        request: &Request,
+        keyed: &KeyedRequest<'_>,
     ) -> Result<(KeyBinding, Option<InFlightSlot>), DriverError> {
         let shared = &self.shared;
-        let holder = holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
+        let request: &CommitRequest<'_> = &keyed.request;
+        let transaction = request.transaction;
         let mut freshness = Freshness::Applied;
-        let (binding, starts) = loop {
+        let (mut binding, starts) = loop {
             shared.leader.term()?;
-            match bind_key(
-                &**shared,
-                (&key, client.as_ref()),
-                transaction,
-                request,
-                freshness,
-            )? {
+            match bind_key(&**shared, keyed, freshness)? {
                 KeyStep::Bound(binding) => return Ok((binding, None)),
                 KeyStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
-                KeyStep::Bind { binding, starts } => break (KeyBinding { holder, ..binding }, starts),
+                KeyStep::Bind { binding, starts } => break (binding, starts),
             }
         };
+        binding.holder = binding.holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
         let slot = starts
             .then(|| shared.admit(request.members(), request.operation_bytes()))
             .transpose()?;
-        match shared.table.propose(Command::Bind { key, binding }).await? {
+        let (key, after) = (keyed.key.key.clone(), keyed.after);
+        match shared
+            .table
+            .propose(Command::Bind { key, binding, after })
+            .await?
+        {
             CommandResult::Bound(bound) => {
                 let is_ours = bound.transaction == transaction;
                 Ok((bound, slot.filter(|_| is_ours)))

@@ -7,3 +7,4 @@ mod idempotency_keys;
 mod inquiries;
 
 pub(crate) use client_requests::Timing;
+pub(crate) use idempotency_keys::DecidedAttempt;

@@ -62,8 +62,9 @@ pub(in crate::raft) const SMALL_BYTES: usize = 512;
 const ADDRESS_BYTES: usize = Addresses::MAX_BYTES + 4;
 /// Maximum size of a registration.
 pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::LIMIT * ADDRESS_BYTES;
-/// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes.
-pub(in crate::raft) const RECORD_BYTES: usize = 16 * 1024;
+/// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes, and the
+/// results or a typed refusal.
+pub(in crate::raft) const RECORD_BYTES: usize = 16 * 1024 + unanimo_core::Output::MAX_BYTES;
 /// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
 const CLIENT_SEPARATOR: u8 = 0;
 /// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.

@@ -65,6 +65,7 @@ pub(super) fn decide(number: u64, count: u64, position: u64) -> Command {
             .collect::<BTreeMap<_, _>>(),
         members: all,
         decided_at: Timestamp::from_unix_ms(1_700_000_000_000 + number),
+        results: Default::default(),
     })
 }
 
@@ -91,8 +92,13 @@ pub(super) fn bind_as(client: u64, number: u64, of: u64) -> Command {
         owner: client,
         holder: None,
         others: Default::default(),
+        attempt: Default::default(),
     };
-    Command::Bind { key, binding }
+    Command::Bind {
+        key,
+        binding,
+        after: None,
+    }
 }
 
 pub(super) fn acknowledge(number: u64, from: impl IntoIterator<Item = u64>) -> Command {

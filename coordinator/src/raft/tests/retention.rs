@@ -44,6 +44,7 @@ fn run(number: u64, members: &Members) -> [Command; 2] {
         witnesses: std::collections::BTreeMap::new(),
         members: members.clone(),
         decided_at: time(number),
+        results: Default::default(),
     });
     let acknowledge = Command::Acknowledge {
         transactions: vec![transaction(number)],

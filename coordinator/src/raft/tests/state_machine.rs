@@ -257,6 +257,7 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
             unacknowledged: members.clone(),
             witnesses: BTreeMap::new(),
             decided_at: Timestamp::from_unix_ms(u64::MAX),
+            results: Default::default(),
         })
     };
     let acknowledge = |number: u64| Command::Acknowledge {

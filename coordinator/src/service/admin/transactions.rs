@@ -178,7 +178,10 @@ fn member_to_wire(member: KnownMember) -> v1::MemberStatus {
     let (state, since) = match member.state {
         MemberProgress::Unknown => (State::Unspecified, Duration::ZERO),
         MemberProgress::NotVoted => (State::NotVoted, Duration::ZERO),
-        MemberProgress::Voted { vote: Vote::Yes, ago } => (State::VotedYes, ago),
+        MemberProgress::Voted {
+            vote: Vote::Yes | Vote::YesWith(_),
+            ago,
+        } => (State::VotedYes, ago),
         MemberProgress::Voted {
             vote: Vote::ReadOnly,
             ago,

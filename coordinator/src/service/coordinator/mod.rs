@@ -1,6 +1,7 @@
 //! The public service for initiators and participants: parses calls, passes them to the driver, and forwards
 //! leader-only calls to the leader.
 
+mod initiators;
 mod inquiries;
 
 use std::ops::Deref;
@@ -9,30 +10,21 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryFutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
-use tonic::{Extensions, Request, Response, Status, Streaming};
-use unanimo_core::coordinator::AnswerWhen;
+use tonic::{Request, Response, Status, Streaming};
 use unanimo_core::table::Level;
-use unanimo_core::{
-    Address, AddressError, ClusterId, Decision, IdempotencyKey, Members, TransactionId, access,
-};
-use unanimo_proto::identity::check_pinned;
+use unanimo_core::{Address, AddressError, ClusterId, TransactionId, access};
 use unanimo_proto::v1::coordinator_server::Coordinator;
 use unanimo_proto::v1::inquiry_answer::Answer;
-use unanimo_proto::{
-    ErrorReason, MalformedMessage, Outcome, RegisterMessage, check_cluster, known_members, members_from_wire,
-    operation_branches, reason_of, receipts_from_wire, refusal, transaction_from_wire, v1, version_in,
-    whole_milliseconds,
-};
+use unanimo_proto::{ErrorReason, RegisterMessage, check_cluster, reason_of, v1, version_in};
 use unanimo_trace::{Span, TraceContext};
-use unanimo_transport::Deadline;
 use unanimo_transport::exchange::{Answers, Initiators, answer_initiators};
 
-use super::access::{check_participants, client, holder};
+use super::access::check_participants;
 use super::caller::{FORWARDED, origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
 use crate::config::Config;
-use crate::driver::{Driver, DriverError, Timing};
+use crate::driver::{Driver, DriverError};
 use crate::ids::IdSource;
 use crate::metrics::{self, Call, InquiryResult};
 
@@ -90,63 +82,6 @@ impl CoordinatorService {
             .filter(|settings| settings.level >= Level::PINNING);
         settings.map_or(String::new(), |settings| settings.identity.to_string())
     }
-
-    /// Runs a transaction with the operations of its branches.
-    async fn decide(
-        &self,
-        transaction: TransactionId,
-        key: Option<IdempotencyKey>,
-        branches: Vec<v1::Branch>,
-        timing: Timing,
-        caller: &Extensions,
-    ) -> Result<(TransactionId, Decision), Status> {
-        // Parsed with the highest limits that any configuration allows, because this node's limits apply only
-        // to new requests, not to retries. The driver enforces this node's limits.
-        let request =
-            unanimo_core::Request::new(operation_branches(branches)?, unanimo_core::Limits::default())
-                .map_err(|error| refusal(ErrorReason::Malformed, error.to_string()))?
-                .share_members(known_members);
-        check_participants(access::Call::Submit, caller, request.members())?;
-        let Some(key) = key else {
-            let decision = self.driver.submit(transaction, &request, timing).await?;
-            return Ok((transaction, decision));
-        };
-        // Boxed, so that the futures of submits without a key stay small.
-        let key = (key, client(caller).cloned(), holder(caller));
-        let submission = self.driver.submit_with_key(key, transaction, &request, timing);
-        Ok(Box::pin(submission).await?)
-    }
-
-    fn timing(&self, voting_timeout_ms: u32, answer_when: v1::AnswerWhen) -> Timing {
-        Timing {
-            voting_timeout: self.driver.limits().voting_timeout(voting_timeout_ms),
-            answer_when: answer_when.into(),
-        }
-    }
-
-    /// The outcome for a reply. That of a commit waits for the members, unless the caller wants the early
-    /// answer.
-    async fn outcome(
-        &self,
-        (transaction, decision): (TransactionId, Decision),
-        when: AnswerWhen,
-        caller: &Extensions,
-    ) -> v1::Outcome {
-        let remaining = caller.get::<Deadline>().map(|deadline| deadline.remaining());
-        if decision.is_commit()
-            && let Some(unapplied) = self.driver.until_applied(transaction, when, remaining).await
-        {
-            return v1::Outcome::applied_except(&unapplied);
-        }
-        Outcome(decision).into()
-    }
-}
-
-fn parse_key(key: &str) -> Result<Option<IdempotencyKey>, MalformedMessage> {
-    match key {
-        "" => Ok(None),
-        key => Ok(Some(IdempotencyKey::new(key)?)),
-    }
 }
 
 #[tonic::async_trait]
@@ -154,33 +89,7 @@ impl Coordinator for CoordinatorService {
     type ExchangeStream = Answers<Initiators>;
 
     async fn submit(&self, request: Request<v1::SubmitRequest>) -> GrpcResult<v1::SubmitReply> {
-        counted(Call::Submit, request, async |request| {
-            let message = request.get_ref();
-            check_cluster(&self.cluster, &message.cluster)?;
-            let transaction = transaction_from_wire(&message.transaction)?;
-            let key = parse_key(&message.idempotency_key)?;
-            if !self.driver.is_ready() {
-                let submit = async |mut leader: LeaderClient, request| leader.submit(request).await;
-                return self.forwarder.forward(request, submit).await;
-            }
-            check_pinned(self.driver.settings(), &message.identity)?;
-            let (_, caller, message) = request.into_parts();
-            let timing = self.timing(message.voting_timeout_ms, message.answer_when());
-            let (transaction, decision) = self
-                .decide(transaction, key, message.branches, timing, &caller)
-                .await?;
-            let outcome = self
-                .outcome((transaction, decision), timing.answer_when, &caller)
-                .await;
-            Ok(Response::new(v1::SubmitReply {
-                cluster: self.cluster.as_str().into(),
-                identity: self.identity_to_pin(),
-                transaction: transaction.into(),
-                outcome: Some(outcome),
-                voting_timeout_ms: whole_milliseconds(timing.voting_timeout),
-            }))
-        })
-        .await
+        counted(Call::Submit, request, |request| self.answer_submit(request)).await
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
@@ -206,95 +115,18 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::CommitTransactionRequest>,
     ) -> GrpcResult<v1::CommitTransactionReply> {
-        counted(Call::Commit, request, async |request| {
-            let message = request.get_ref();
-            check_cluster(&self.cluster, &message.cluster)?;
-            let transaction = transaction_from_wire(&message.transaction)?;
-            let members = members_from_wire("participants", &message.participants)?;
-            let receipts = receipts_from_wire(&message.receipts, &members)?;
-            check_participants(access::Call::Commit, request.extensions(), &members)?;
-            if !self.driver.is_ready() {
-                let commit = async |mut leader: LeaderClient, request| leader.commit(request).await;
-                return self.forwarder.forward(request, commit).await;
-            }
-            let timing = self.timing(message.voting_timeout_ms, message.answer_when());
-            let decision = self
-                .driver
-                .commit(transaction, members, &receipts, timing)
-                .await?;
-            let outcome = self
-                .outcome((transaction, decision), timing.answer_when, request.extensions())
-                .await;
-            Ok(Response::new(v1::CommitTransactionReply {
-                cluster: self.cluster.as_str().into(),
-                identity: self.identity_to_pin(),
-                transaction: transaction.into(),
-                outcome: Some(outcome),
-                voting_timeout_ms: whole_milliseconds(timing.voting_timeout),
-            }))
-        })
-        .await
+        counted(Call::Commit, request, |request| self.answer_commit(request)).await
     }
 
     async fn abort(
         &self,
         request: Request<v1::AbortTransactionRequest>,
     ) -> GrpcResult<v1::AbortTransactionReply> {
-        counted(Call::Abort, request, async |request| {
-            let message = request.get_ref();
-            check_cluster(&self.cluster, &message.cluster)?;
-            let transaction = transaction_from_wire(&message.transaction)?;
-            let members = match message.participants.as_slice() {
-                [] => Members::new(),
-                named => members_from_wire("participants", named)?,
-            };
-            check_participants(access::Call::Abort, request.extensions(), &members)?;
-            if !self.driver.is_ready() {
-                let abort = async |mut leader: LeaderClient, request| leader.abort(request).await;
-                return self.forwarder.forward(request, abort).await;
-            }
-            let decision = self.driver.abort(transaction, members).await?;
-            let outcome = self
-                .outcome((transaction, decision), AnswerWhen::Applied, request.extensions())
-                .await;
-            Ok(Response::new(v1::AbortTransactionReply {
-                cluster: self.cluster.as_str().into(),
-                identity: self.identity_to_pin(),
-                transaction: transaction.into(),
-                outcome: Some(outcome),
-            }))
-        })
-        .await
+        counted(Call::Abort, request, |request| self.answer_abort(request)).await
     }
 
     async fn get_outcome(&self, request: Request<v1::GetOutcomeRequest>) -> GrpcResult<v1::GetOutcomeReply> {
-        use v1::get_outcome_reply::Known;
-        counted(Call::GetOutcome, request, async |request| {
-            let message = request.get_ref();
-            check_cluster(&self.cluster, &message.cluster)?;
-            let transaction = transaction_from_wire(&message.transaction)?;
-            let known = match self.driver.outcome(transaction).await {
-                Ok(Some(decision)) => {
-                    let outcome =
-                        self.outcome((transaction, decision), AnswerWhen::Applied, request.extensions());
-                    Known::Outcome(outcome.await)
-                }
-                Ok(None) => Known::Undecided(v1::Undecided {}),
-                // Only the leader may reply "undecided", after a read barrier.
-                Err(DriverError::NotLeader) => {
-                    let ask = async |mut leader: LeaderClient, request| leader.get_outcome(request).await;
-                    return self.forwarder.forward(request, ask).await;
-                }
-                Err(error) => return Err(error.into()),
-            };
-            Ok(Response::new(v1::GetOutcomeReply {
-                cluster: self.cluster.as_str().into(),
-                identity: self.identity_to_pin(),
-                transaction: transaction.into(),
-                known: Some(known),
-            }))
-        })
-        .await
+        counted(Call::GetOutcome, request, |request| self.answer_query(request)).await
     }
 
     async fn get_revocations(

@@ -585,7 +585,7 @@ pub(crate) fn request_hash(branches: &[(&TestParticipant, &str)]) -> unanimo_cor
 
 pub(crate) fn no(reason: &str) -> Vote {
     Vote::No {
-        reason: reason.to_owned(),
+        reason: reason.into(),
     }
 }
 

@@ -333,13 +333,14 @@ impl Participant for TestParticipant {
         let waited = tokio::time::timeout(TIMEOUT, behaviour.wait_for(|now| chosen(now).is_some())).await;
         let vote = waited.unwrap().map(|now| chosen(&now)).unwrap();
         let vote = match vote.unwrap() {
-            Vote::Yes => prepare_reply::Vote::Yes(prepare_reply::Yes {
+            yes @ (Vote::Yes | Vote::YesWith(_)) => prepare_reply::Vote::Yes(prepare_reply::Yes {
                 generation: self.behaviour.borrow().generation,
                 position: 7,
                 promise: self.behaviour.borrow().promise.into(),
+                result: yes.result().map(unanimo_core::Output::to_shared),
             }),
             Vote::ReadOnly => prepare_reply::Vote::ReadOnly(prepare_reply::ReadOnly {}),
-            Vote::No { reason } => prepare_reply::Vote::No(prepare_reply::No { reason }),
+            Vote::No { reason } => prepare_reply::Vote::No((&reason).into()),
         };
         Ok(Response::new(v1::PrepareReply {
             cluster: message.cluster,

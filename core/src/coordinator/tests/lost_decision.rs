@@ -8,8 +8,8 @@ use crate::coordinator::{
     abort_voting, check_decision, known_decision, resolve,
 };
 use crate::promise::PromiseReport;
+use crate::reason::OTHER_REQUEST;
 use crate::table::{ClusterIdentity, Command, Horizon, Level, Predecessors, Proposal, Setting, Settings};
-use crate::vote::OTHER_REQUEST;
 use crate::{
     AbortReason, Decision, Members, ParticipantId, PromiseReports, PromiseState, Request, RequestHash,
     Timestamp, Transaction, TransactionEffect, TransactionId, TransactionInput, Vote,
@@ -57,6 +57,7 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
             unacknowledged,
             witnesses: std::collections::BTreeMap::new(),
             decided_at: NOW,
+            results: Default::default(),
         };
         // Participants of earlier versions send no report.
         let mut reports = PromiseReports::default();
@@ -65,7 +66,7 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
     };
     let no = Decision::Abort(AbortReason::VotedNo {
         participant: b,
-        reason: "no funds".to_owned(),
+        reason: "no funds".into(),
     });
     let late = Decision::Abort(AbortReason::DeadlinePassed {
         missing: Members::from([a.clone()]),
@@ -196,7 +197,7 @@ fn after_a_cluster_loss_a_no_waits_for_all_votes_or_the_deadline() {
         promise: None,
     };
     let no = || Vote::No {
-        reason: "no funds".to_owned(),
+        reason: "no funds".into(),
     };
     let may_have_promised = |effects: Vec<TransactionEffect>| match effects.as_slice() {
         [TransactionEffect::Decide(proposal)] => {
@@ -228,7 +229,12 @@ fn member_reports_decide_a_lost_clusters_transaction() {
     );
     let reason = "never saw it".to_owned();
     let (no, read_only, silent) = (
-        Some((Vote::No { reason }, None)),
+        Some((
+            Vote::No {
+                reason: reason.into(),
+            },
+            None,
+        )),
         Some((Vote::ReadOnly, None)),
         None,
     );

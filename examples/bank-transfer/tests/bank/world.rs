@@ -123,7 +123,7 @@ impl<Manager: ResourceManager + Clone + From<Bank>> WorldOf<Manager> {
                 None
             }
             Preparation::No { reason } => Some(reason),
-            Preparation::ReadOnly => panic!("unexpected ReadOnly vote"),
+            other => panic!("unexpected vote {other:?}"),
         }
     }
 

@@ -91,6 +91,8 @@ impl OtherCluster {
                 message: CoordinatorMessageKind::GetOutcome(GetOutcomeRequest {
                     cluster: String::new(),
                     transaction: recorded.transaction.to_string(),
+                    idempotency_key: String::new(),
+                    identity: String::new(),
                 }),
             });
         }

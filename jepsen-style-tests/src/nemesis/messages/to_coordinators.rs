@@ -225,6 +225,9 @@ pub(super) fn about(
         cluster: CLUSTER.to_owned(),
         transaction: recorded.transaction.to_string(),
         participants: members_to_wire(&members),
+        attempt: Default::default(),
+        idempotency_key: String::new(),
+        identity: String::new(),
     };
     add(delivery, CoordinatorMessageKind::Abort(abort));
     let inquire = |request_hash| {

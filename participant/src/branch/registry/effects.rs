@@ -214,7 +214,7 @@ impl EffectRunner {
             let tx = entry.branch.transaction();
             tracing::debug!(transaction = %tx, participant = %self.participant, %vote, "voted");
             match vote {
-                Vote::Yes => self.counters.voted_yes.increment(),
+                Vote::Yes | Vote::YesWith(_) => self.counters.voted_yes.increment(),
                 Vote::ReadOnly => self.counters.voted_read_only.increment(),
                 Vote::No { .. } => self.counters.voted_no.increment(),
             }
@@ -243,7 +243,7 @@ impl EffectRunner {
         };
         let witness = vote_witness(&vote, Some(promised_at.position), start);
         // After a No, any promise of the branch belongs to another request (R12).
-        let promise = entry.branch.promise_state().filter(|_| vote == Vote::Yes);
+        let promise = entry.branch.promise_state().filter(|_| vote.is_yes());
         Ok(PrepareVote {
             vote,
             witness,

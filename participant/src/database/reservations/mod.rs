@@ -177,7 +177,7 @@ pub async fn hold<S: ReservationStore>(
         return Ok(vote);
     };
     Ok(match admit_and_hold(store, &hold, &operation).await? {
-        Vote::No { reason } => Vote::no(search.refusal(reason)),
+        Vote::No { reason } => Vote::no(search.refusal(reason.to_string())),
         held => held,
     })
 }

@@ -65,7 +65,10 @@ mod tests {
         let mut outcomes = RecentOutcomes::default();
         for transaction in (0..=MAX_OUTCOMES).map(id) {
             let reason = String::new();
-            outcomes.add(&Record::Aborted { transaction, reason });
+            outcomes.add(&Record::Aborted {
+                transaction,
+                reason: reason.into(),
+            });
         }
         let known = |outcomes: &RecentOutcomes| [0, 1, 2].map(|ms| outcomes.branch(id(ms)).is_some());
         assert_eq!(known(&outcomes), [false, true, true]);

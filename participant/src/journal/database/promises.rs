@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use unanimo_core::participant::{Backoff, JournaledBranch, follow_holder};
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    BUSY, BranchInput, Operation, PrepareRequest, Prepared, Resolution, SharedPromise, Timestamp,
+    BranchInput, Operation, Output, PrepareRequest, Prepared, Reason, Resolution, SharedPromise, Timestamp,
     TransactionId,
 };
 use unanimo_proto::storage::{decode_shared_promise, encode_shared_promise};
@@ -17,7 +17,7 @@ use super::{DatabaseJournal, SharedJournalClient};
 use crate::ResourceError;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
-use crate::resource_manager::{PrepareAttempt, truncate_reason};
+use crate::resource_manager::PrepareAttempt;
 use crate::shared_journal::{Lookup, Promise};
 
 /// Placeholder redo of a branch whose joined operations were all read-only. The shared journal keeps the
@@ -45,12 +45,11 @@ impl DatabaseJournal {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
         loop {
             let reason = match self.calls.try_prepare(transaction, operation).await? {
-                PrepareAttempt::Conclusive(Resolution::Yes { redo }) => {
-                    return self.promise(transaction, redo, request).await;
+                PrepareAttempt::Conclusive(Resolution::Yes { redo, result }) => {
+                    return self.promise(transaction, redo, result, request).await;
                 }
                 PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
                 PrepareAttempt::UncheckedNo { reason } => {
-                    let reason = truncate_reason(reason);
                     let found = Box::pin(self.find_after_holder(transaction, request.deadline)).await?;
                     return Some(found.into_resolution().unwrap_or(Resolution::No { reason }));
                 }
@@ -61,10 +60,6 @@ impl DatabaseJournal {
             }
             let remaining = request.deadline.since(self.shared.clock.now());
             if remaining.is_zero() {
-                let reason = match reason.starts_with(BUSY) {
-                    true => truncate_reason(reason),
-                    false => format!("{BUSY} another process of the participant is handling the transaction"),
-                };
                 return Some(Resolution::No { reason });
             }
             self.supervisor.wait(backoff.next_delay().min(remaining)).await?;
@@ -166,30 +161,30 @@ impl DatabaseJournal {
         let call = async {
             match self.shared.journal.lock(transaction).await {
                 Err(ResourceError::Failed { source }) if source.is::<OtherHolder>() => {
-                    Ok(Err(source.to_string()))
+                    Ok(Err(Reason::busy(source)))
                 }
                 locked => locked.map(Ok),
             }
         };
         let redo = Bytes::from_static(LOCKED);
         let reason = match self.supervisor.attempt(transaction, "lock", call).await {
-            Ok(Ok(())) => return Some(Resolution::Yes { redo }),
+            Ok(Ok(())) => return Some(Resolution::Yes { redo, result: None }),
             Ok(Err(elsewhere)) => elsewhere,
-            Err(failure) => truncate_reason(self.supervisor.reason_if_survivable(failure)?),
+            Err(failure) => self.supervisor.reason_if_survivable(failure)?,
         };
         Some(Resolution::NoWithLocks { reason, redo })
     }
 
     /// Releases the lock. If the lock was lost, the error is the reason for a No. None if the participant
     /// stops.
-    async fn unlock(&self, transaction: TransactionId) -> Option<Result<(), String>> {
+    async fn unlock(&self, transaction: TransactionId) -> Option<Result<(), Reason>> {
         let call = async { self.shared.journal.unlock(transaction).await };
         Some(match self.supervisor.attempt(transaction, "unlock", call).await {
             Ok(true) => Ok(()),
-            Ok(false) => Err(format!(
-                "{BUSY} the connection that held this process's lock on the transaction was lost"
+            Ok(false) => Err(Reason::busy(
+                "the connection that held this process's lock on the transaction was lost",
             )),
-            Err(failure) => Err(truncate_reason(self.supervisor.reason_if_survivable(failure)?)),
+            Err(failure) => Err(self.supervisor.reason_if_survivable(failure)?),
         })
     }
 
@@ -198,9 +193,10 @@ impl DatabaseJournal {
         &self,
         transaction: TransactionId,
         work_redo: Bytes,
+        result: Option<Output>,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let resolution = self.try_promise(transaction, work_redo, request).await?;
+        let resolution = self.try_promise(transaction, work_redo, result, request).await?;
         if matches!(resolution, Resolution::Promised(_)) {
             return Some(resolution);
         }
@@ -212,6 +208,7 @@ impl DatabaseJournal {
         &self,
         transaction: TransactionId,
         work_redo: Bytes,
+        result: Option<Output>,
         request: PrepareRequest,
     ) -> Option<Resolution> {
         if work_redo == LOCKED {
@@ -224,11 +221,11 @@ impl DatabaseJournal {
             });
         }
         let hash = request.request_hash;
-        let (prepared, identity) = (promise_of(&self.shared, request), self.shared.identity());
+        let (prepared, identity) = (promise_of(&self.shared, result, request), self.shared.identity());
         let record = encode_shared_promise(transaction, &prepared, identity);
         let call = async { self.shared.journal.promise(transaction, hash, record).await };
         let no = |reason| Resolution::NoWithLocks {
-            reason: truncate_reason(reason),
+            reason,
             redo: work_redo,
         };
         let promised = self.supervisor.attempt(transaction, "promise", call).await;
@@ -239,9 +236,9 @@ impl DatabaseJournal {
                 identity,
             })),
             Ok(Promise::ReadOnly) => Resolution::ReadOnly,
-            Ok(Promise::No { reason }) => no(reason),
-            Ok(Promise::Elsewhere) => no(format!(
-                "{BUSY} another process of the participant is handling the transaction"
+            Ok(Promise::No { reason }) => no(reason.into()),
+            Ok(Promise::Elsewhere) => no(Reason::busy(
+                "another process of the participant is handling the transaction",
             )),
             // The promise may exist nevertheless, and another process may have voted Yes since.
             Err(failure) => no(self.supervisor.reason_if_survivable(failure)?),
@@ -317,9 +314,9 @@ impl DatabaseJournal {
     }
 }
 
-fn promise_of(shared: &SharedJournalClient, request: PrepareRequest) -> Prepared {
+fn promise_of(shared: &SharedJournalClient, result: Option<Output>, request: PrepareRequest) -> Prepared {
     // The redo is empty, because the database keeps the data that a commit needs.
-    request.into_promise(Bytes::new(), shared.clock.now())
+    request.into_promise(Bytes::new(), result, shared.clock.now())
 }
 
 /// Decodes a promise. None if a newer software version wrote the record, which can happen because processes

@@ -58,6 +58,7 @@ fn prepared(cluster: &ClusterId, n: u64) -> Record {
         redo: vec![n as u8; 900].into(),
         deadline: Timestamp::from_unix_ms(n),
         prepared_at: Timestamp::from_unix_ms(n),
+        result: None,
     };
     Record::Prepared(transaction(n), prepared)
 }
@@ -102,7 +103,10 @@ fn run_generation(disk: &SimulatedDisk, table: &MemoryTable, number: u64) -> Opt
             let reason = "the transaction is aborted".to_owned();
             let transaction = transaction(n);
             store
-                .record_tombstone(&Record::Aborted { transaction, reason })
+                .record_tombstone(&Record::Aborted {
+                    transaction,
+                    reason: reason.into(),
+                })
                 .ok()?;
         } else {
             store

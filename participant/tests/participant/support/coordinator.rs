@@ -318,6 +318,7 @@ impl Coordinator for CoordinatorService {
             cluster: CLUSTER.to_owned(),
             transaction: request.transaction,
             outcome: Some(Outcome(Decision::Commit).into()),
+            key_state: None,
         }))
     }
 
@@ -336,6 +337,7 @@ impl Coordinator for CoordinatorService {
             cluster: CLUSTER.to_owned(),
             transaction: request.transaction,
             outcome: Some(Outcome(Decision::Abort(AbortReason::Requested)).into()),
+            key_state: None,
         }))
     }
 

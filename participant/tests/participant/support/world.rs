@@ -276,7 +276,7 @@ impl Peer {
     /// Prepares, expects a No, and returns its reason.
     pub(crate) async fn no(&self, transaction: TransactionId, operation: &str) -> String {
         match self.prepare(transaction, operation).await.unwrap().vote {
-            Vote::No { reason } => reason,
+            Vote::No { reason } => reason.to_string(),
             other => panic!("voted {other}"),
         }
     }

@@ -79,10 +79,10 @@ impl XaBranches {
                 return Ok(Preparation::ReadOnly);
             }
             // The branch cannot commit, and would keep its locks until the next operation or the vote.
-            Ok(Vote::Yes | Vote::ReadOnly) if session.may_be_running() => Failure::Busy(
+            Ok(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly) if session.may_be_running() => Failure::Busy(
                 "the operation cancelled a statement in flight, or lost its connection".to_owned(),
             ),
-            Ok(Vote::Yes) => {
+            Ok(Vote::Yes | Vote::YesWith(_)) => {
                 call.finish(Some(Branch::Open(session)));
                 let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
                 return Ok(Preparation::Yes { redo });
@@ -92,7 +92,7 @@ impl XaBranches {
                 call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::ReadOnly);
             }
-            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
             Err(failure) => failure,
         };
         let reason = refused.into_reason()?;

@@ -57,7 +57,7 @@ impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
         let service = self.service;
         let method = |mut sql| async move { service.reserve(&mut sql, operation).await };
         let refusal = match self.session.lend(self.transaction, method).await {
-            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
             Ok(vote) => return Ok(vote),
             Err(failure) => failure,
         };

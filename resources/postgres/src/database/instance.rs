@@ -195,7 +195,7 @@ impl<D: Driver> Database<D> {
         call: Call<'_, D>,
     ) -> Result<Preparation, ResourceError> {
         let refused = match voted {
-            Ok(Vote::Yes) => {
+            Ok(Vote::Yes | Vote::YesWith(_)) => {
                 call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::Yes {
                     redo: self.server.names.incarnation.to_redo(),
@@ -214,7 +214,7 @@ impl<D: Driver> Database<D> {
                 }
                 Err(failure) => failure,
             },
-            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
             Err(error) => session.failure(error),
         };
         refuse(&self.server, refused, session, call).await
@@ -233,6 +233,8 @@ impl<D: Driver> Database<D> {
             Preparation::Yes { .. } => false,
             // The participant looks the transaction up after a transient No.
             Preparation::No { reason } => !reason.starts_with(BUSY),
+            Preparation::NoWith(reason) => reason.cause() != unanimo_core::Cause::Busy,
+            Preparation::YesWith { .. } => false,
             Preparation::ReadOnly => true,
         };
         if needs_check && self.shares_journal() && self.journal.may_have_effects(kind, transaction).await? {

@@ -191,7 +191,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let reserving = reservations::steps::reserve(&mut own, transaction, request);
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
-            Ok(Vote::Yes) => match self.add_reservation(&mut session, bytes).await {
+            Ok(Vote::Yes | Vote::YesWith(_)) => match self.add_reservation(&mut session, bytes).await {
                 // The SQL transaction stays open, because the record of the promise has to be written before
                 // the reservation is committed.
                 Ok(()) if database.shares_journal() => {
@@ -223,7 +223,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 }
                 Err(failure) => failure,
             },
-            Ok(Vote::No { reason }) => Failure::Refused(reason),
+            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
             Err(failure) => failure,
         };
         refuse(database.server(), refused, session, call).await

@@ -190,6 +190,7 @@ mod tests {
             redo: bytes::Bytes::new(),
             deadline: Timestamp::from_unix_ms(9000),
             prepared_at: Timestamp::from_unix_ms(100 + number),
+            result: None,
         };
         Record::Prepared(tx(number), prepared)
     }

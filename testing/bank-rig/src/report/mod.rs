@@ -260,7 +260,7 @@ fn kind(reason: &AbortReason) -> String {
         // A bank's reason starts with the kind, before a colon.
         AbortReason::VotedNo { reason, .. } => reason
             .split_once(':')
-            .map_or(reason.as_str(), |(kind, _)| kind)
+            .map_or(reason.text(), |(kind, _)| kind)
             .to_owned(),
         AbortReason::DeadlinePassed { .. } => "a vote came too late".to_owned(),
         AbortReason::Requested => "requested by the initiator".to_owned(),

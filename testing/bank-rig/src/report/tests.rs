@@ -14,7 +14,7 @@ fn voted_no(reason: &str) -> SubmitOutcome {
     let participant = BankName::North.participant();
     SubmitOutcome::Decided(Decision::Abort(AbortReason::VotedNo {
         participant,
-        reason: reason.to_owned(),
+        reason: reason.into(),
     }))
 }
 

@@ -24,14 +24,14 @@ pub(crate) fn cents(cents: u64) -> Cents {
 pub(crate) fn no_funds() -> Decision {
     Decision::Abort(AbortReason::VotedNo {
         participant: BankName::North.participant(),
-        reason: "insufficient funds: …".to_owned(),
+        reason: "insufficient funds: …".into(),
     })
 }
 
 pub(crate) fn busy() -> Decision {
     Decision::Abort(AbortReason::VotedNo {
         participant: BankName::South.participant(),
-        reason: "busy: transfers are in flight".to_owned(),
+        reason: "busy: transfers are in flight".into(),
     })
 }
 

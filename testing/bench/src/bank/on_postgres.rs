@@ -76,7 +76,7 @@ async fn apply_change(sql: &Sql, change: Operation) -> Result<Vote, BoxError> {
 /// error, not as a vote.
 async fn apply_joined(sql: &mut Sql, change: Operation) -> Result<(), BoxError> {
     match apply_change(sql, change).await? {
-        Vote::Yes | Vote::ReadOnly => Ok(()),
+        Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly => Ok(()),
         Vote::No { reason } => Err(reason.into()),
     }
 }

@@ -68,7 +68,10 @@ impl EvidenceLog {
     pub(super) fn roll_back(&mut self, transaction: TransactionId) {
         if self.rolled_back.insert(transaction) {
             let reason = "rolled back".to_owned();
-            self.append(&Record::Aborted { transaction, reason });
+            self.append(&Record::Aborted {
+                transaction,
+                reason: reason.into(),
+            });
         }
     }
 

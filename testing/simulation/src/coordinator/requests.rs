@@ -1,11 +1,12 @@
 //! Requests of initiators and participants.
 
 use unanimo_core::coordinator::{
-    self, AbortStep, CommitRequest, CommitStep, Freshness, KeyStep, OutcomeStep, bind_key, resolve_key,
+    self, AbortStep, ClientKey, CommitRequest, CommitStep, Freshness, KeyResolution, KeyStep, KeyedRequest,
+    OutcomeStep, bind_key, resolve_key,
 };
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Command, CommandResult, KeyBinding, KeySlot};
-use unanimo_core::{ClientId, Decision, IdempotencyKey, Request, RequestHash, TransactionId};
+use unanimo_core::{ClientId, Decision, IdempotencyKey, RequestHash, TransactionId};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
@@ -93,10 +94,15 @@ impl World {
                     return self.join_or_start(node_index, &request, freshness);
                 };
                 let (key, client) = key.to_core();
-                let named = (&key, client.as_ref());
-                match bind_key(&self.rules(node_index), named, *transaction, request, freshness)? {
+                let named = ClientKey {
+                    key: key.clone(),
+                    client: client.clone(),
+                    holder: None,
+                };
+                let keyed = KeyedRequest::only(&named, *transaction, request);
+                match bind_key(&self.rules(node_index), &keyed, freshness)? {
                     KeyStep::Bound(binding) => {
-                        self.run_bound_transaction(node_index, &binding, (*transaction, request), freshness)?
+                        self.run_bound_transaction(node_index, &binding, &keyed, freshness)?
                     }
                     KeyStep::ReadBarrier => RequestStep::ReadBarrier,
                     KeyStep::Bind { starts: true, .. } if !self.has_capacity(node_index) => {
@@ -106,7 +112,11 @@ impl World {
                         if self.belongs_to_another(node_index, &key, client.as_ref()) {
                             self.observer.sometimes(Sometimes::EqualKeyOfAnotherClient);
                         }
-                        let command = Command::Bind { key, binding };
+                        let command = Command::Bind {
+                            key,
+                            binding,
+                            after: None,
+                        };
                         match starts {
                             true => RequestStep::Start(command),
                             false => RequestStep::Propose(command),
@@ -140,11 +150,20 @@ impl World {
         let next = match (&caller.request, applied) {
             (
                 CoordinatorRequest::Submit {
-                    transaction, request, ..
+                    transaction,
+                    request,
+                    key: Some(key),
                 },
                 CommandResult::Bound(binding),
             ) => {
-                self.run_bound_transaction(node_index, &binding, (*transaction, request), Freshness::Applied)
+                let (key, client) = key.to_core();
+                let named = ClientKey {
+                    key,
+                    client,
+                    holder: None,
+                };
+                let keyed = KeyedRequest::only(&named, *transaction, request);
+                self.run_bound_transaction(node_index, &binding, &keyed, Freshness::Applied)
             }
             (CoordinatorRequest::Abort { transaction, .. }, CommandResult::Decided(record)) => {
                 let decision = record.decision.clone();
@@ -176,16 +195,19 @@ impl World {
         &mut self,
         node_index: usize,
         binding: &KeyBinding,
-        (transaction, request): (TransactionId, &Request),
+        keyed: &KeyedRequest<'_>,
         freshness: Freshness,
     ) -> Result<RequestStep, RefusalReason> {
+        let transaction = keyed.request.transaction;
         if transaction != binding.transaction {
             self.observer.sometimes(Sometimes::KeyFoundItsTransaction);
         }
-        match resolve_key(&self.rules(node_index), binding, transaction, request)? {
-            Some(decision) => Ok(RequestStep::decided(transaction, decision)),
-            None => {
-                let request = CommitRequest::one_shot(binding.transaction, request);
+        match resolve_key(&self.rules(node_index), binding, keyed)? {
+            KeyResolution::Outlived(decision) => Ok(RequestStep::decided(transaction, decision)),
+            KeyResolution::Decided(decision) => Ok(RequestStep::decided(binding.transaction, decision)),
+            KeyResolution::Adopt(_) => unreachable!("no interactive transaction has a key"),
+            KeyResolution::Run => {
+                let request = keyed.request.under(binding.transaction);
                 self.join_or_start(node_index, &request, freshness)
             }
         }

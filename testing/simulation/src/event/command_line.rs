@@ -46,7 +46,7 @@ impl fmt::Display for CommandLine<'_> {
                 f.write_str("Forget")?;
                 transactions.iter().try_for_each(|id| write!(f, " t{}", t(id)))
             }
-            Some(Command::Bind { key, binding }) => {
+            Some(Command::Bind { key, binding, .. }) => {
                 write!(f, "Bind {key}")?;
                 binding.owner.iter().try_for_each(|owner| write!(f, "/{owner}"))?;
                 write!(f, " t{}", t(&binding.transaction))

@@ -41,6 +41,7 @@ fn record(decision: Decision) -> DecisionRecord {
         unacknowledged: members(),
         decided_at: Timestamp::default(),
         recorded: Timestamp::default(),
+        results: Default::default(),
     }
 }
 
@@ -53,6 +54,7 @@ fn prepared() -> Prepared {
         redo: "-1".into(),
         deadline: Timestamp::default(),
         prepared_at: Timestamp::default(),
+        result: None,
     }
 }
 
@@ -89,6 +91,7 @@ fn proposal(id: TransactionId, decision: Decision) -> Command {
         unacknowledged: members(),
         witnesses: [(participant_id(0), Witness { generation, position })].into(),
         decided_at: Timestamp::default(),
+        results: Default::default(),
     })
 }
 
@@ -221,9 +224,7 @@ fn abort() -> Decision {
 }
 
 fn no() -> Vote {
-    Vote::No {
-        reason: "no".to_owned(),
-    }
+    Vote::No { reason: "no".into() }
 }
 
 #[test]
@@ -331,7 +332,7 @@ fn promise() {
     let promised = BranchPhase::Prepared(prepared());
     let aborting = BranchPhase::Aborting {
         redo: "-1".into(),
-        reason: String::new(),
+        reason: String::new().into(),
     };
     assert_eq!(Feed::default().sees_move(&promised, &aborting), rule);
     assert_eq!(
@@ -347,7 +348,7 @@ fn promise() {
 fn tombstone() {
     let mut feed = Feed::default();
     let aborted = BranchPhase::Finished(Finish::Aborted {
-        reason: String::new(),
+        reason: String::new().into(),
     });
     assert_eq!(feed.sees_move(&BranchPhase::Unknown, &aborted), None);
     let works = Event::WorkBegan {
@@ -434,7 +435,7 @@ fn takeover() {
         Decision::Abort(AbortReason::DeadlinePassed { missing: members() }),
         Decision::Abort(AbortReason::VotedNo {
             participant: participant_id(0),
-            reason: "no".to_owned(),
+            reason: "no".into(),
         }),
     ];
     for decision in &reasons {

@@ -146,7 +146,9 @@ impl World {
             | BranchEffect::Extend { operation, .. } => {
                 BranchInput::Resolved(bank.prepare(transaction, &operation))
             }
-            BranchEffect::RequestVote { redo } => BranchInput::Resolved(Resolution::Yes { redo }),
+            BranchEffect::RequestVote { redo } => {
+                BranchInput::Resolved(Resolution::Yes { redo, result: None })
+            }
             BranchEffect::Commit { redo } => {
                 repeated = !bank.commit(transaction, &redo);
                 BranchInput::Applied

@@ -54,7 +54,7 @@ async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
     let Vote::No { reason: held } = held.unwrap() else {
         panic!("the hold is taken");
     };
-    for reason in [prepared, reserved, held] {
+    for reason in [prepared, reserved, held.to_string()] {
         assert!(
             reason.starts_with("busy:") && reason.contains("\"fee\""),
             "{reason}"
