@@ -8,7 +8,9 @@ use std::time::Duration;
 use tonic::{Code, Status};
 use unanimo_core::coordinator::{OtherGeneration, other_generation};
 use unanimo_core::table::{Addresses, Settings, Witness};
-use unanimo_core::{ClusterId, Decision, Members, ParticipantId, TransactionId, TransactionInput, Vote};
+use unanimo_core::{
+    Cause, ClusterId, Decision, Members, ParticipantId, TransactionId, TransactionInput, Vote,
+};
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::{
     ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage, ParticipantReply,
@@ -26,9 +28,6 @@ use super::messages::MemberCall;
 use crate::driver::transaction_usage::TransactionUsage;
 use crate::metrics::{self, IgnoredReply, Reply};
 use crate::raft::Replica;
-
-/// Maximum length of the reason in a No vote.
-const REASON_CHARACTERS: usize = 256;
 
 /// The connections to each participant, one for each of its addresses that was called.
 type Connections = BTreeMap<ParticipantId, Vec<Arc<ParticipantConnection>>>;
@@ -167,7 +166,35 @@ impl Participants {
                 .health()
                 .note_failure(call.reply(), connection.address(), error),
         }
-        input
+        match input? {
+            TransactionInput::Voted {
+                vote: Vote::No { reason },
+                ..
+            } if reason.cause() == Cause::NotUnderstood
+                && self.has_other_process(participant, transaction, connection) =>
+            {
+                Err(failover::mark_for_failover(Status::unimplemented(reason.text())))
+            }
+            input => Ok(input),
+        }
+    }
+
+    /// Whether another process may understand the operation that the process on this connection does not.
+    fn has_other_process(
+        &self,
+        participant: &ParticipantId,
+        transaction: TransactionId,
+        connection: &ParticipantConnection,
+    ) -> bool {
+        let next = || self.connection(participant, transaction);
+        let has_other = self
+            .affinities
+            .avoid(transaction, participant, connection.address())
+            && next().is_ok_and(|next| next.address() != connection.address());
+        if !has_other {
+            self.affinities.remove(transaction, participant);
+        }
+        has_other
     }
 
     fn update_affinity(
@@ -179,7 +206,7 @@ impl Participants {
         match reply {
             ParticipantReply::Voted(PrepareVote {
                 holder: Some(holder), ..
-            }) => self.affinities.insert(transaction, participant, holder.clone()),
+            }) => self.affinities.prefer(transaction, participant, holder.clone()),
             ParticipantReply::Voted(_) | ParticipantReply::Applied => {}
             ParticipantReply::Committed { .. } | ParticipantReply::Aborted => {
                 self.affinities.remove(transaction, participant)
@@ -202,15 +229,6 @@ impl Participants {
                     ..
                 } = voted;
                 self.check_generation(&participant, witness)?;
-                let (vote, witness) = match vote {
-                    Vote::No { reason } => (
-                        Vote::No {
-                            reason: reason.with_text(truncate_reason(&reason)),
-                        },
-                        None,
-                    ),
-                    Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly => (vote, witness),
-                };
                 Ok(TransactionInput::Voted {
                     participant,
                     vote,
@@ -304,10 +322,10 @@ impl Participants {
         let registration = self.replica.registration(participant).map_err(storage_failed)?;
         let mut connections = self.connections();
         let known = connections.get(participant).map_or(&[][..], Vec::as_slice);
-        let holder = || self.affinities.get(transaction, participant);
+        let affinity = || self.affinities.get(transaction, participant);
         let address = registration
             .as_deref()
-            .and_then(|registration| failover::choose(&registration.addresses, transaction, holder, known))
+            .and_then(|registration| failover::choose(&registration.addresses, transaction, affinity, known))
             .ok_or_else(|| Status::unavailable(format!("participant {participant} is not registered")))?;
         let mut same = known.iter().filter(|connection| connection.address() == address);
         let renewals = self.connector.renewals();
@@ -450,12 +468,6 @@ impl Participants {
     fn connections(&self) -> MutexGuard<'_, Connections> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// The reason is part of the decision record, which shares a log entry with others, so its length is bounded
-/// (R14).
-fn truncate_reason(reason: &str) -> String {
-    unanimo_core::abbreviate(reason, REASON_CHARACTERS)
 }
 
 fn storage_failed(error: impl std::fmt::Display) -> Status {

@@ -9,9 +9,13 @@
 //! relaying process got the decision, the holder would stay in doubt, inquire, and apply it again. So
 //! [`Affinities`] remembers the holder, and the decision goes there. That is only a hint: every process can
 //! apply the decision.
+//!
+//! During a rolling deploy only some processes know a new operation. So when a process answers that it does
+//! not understand, the leader drops that No as if it had been lost, and asks the next process. The No counts
+//! once every process that is in service has given it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thiserror::Error;
@@ -28,7 +32,7 @@ use super::health::Failure;
 pub(super) fn choose<'a>(
     addresses: &'a Addresses,
     transaction: TransactionId,
-    holder: impl FnOnce() -> Option<String>,
+    affinity: impl FnOnce() -> Affinity,
     connections: &[Arc<ParticipantConnection>],
 ) -> Option<&'a str> {
     match addresses {
@@ -39,29 +43,35 @@ pub(super) fn choose<'a>(
                 .iter()
                 .filter(|connection| !connection.state().is_usable());
             let failing: Vec<&str> = failing.map(|connection| connection.address()).collect();
-            preferred_address(addresses, transaction, holder().as_deref(), &failing)
+            preferred_address(addresses, transaction, &affinity(), &failing)
         }
     }
 }
 
 /// Rendezvous hashing: when a process starts or stops, only its own transactions change their address. The
-/// holder takes precedence, and a failing address is the last resort.
+/// holder takes precedence. A process that has not understood the operation is avoided, and a failing address
+/// is the last resort.
 fn preferred_address<'a>(
     addresses: &'a BTreeSet<String>,
     transaction: TransactionId,
-    holder: Option<&str>,
+    affinity: &Affinity,
     failing: &[&str],
 ) -> Option<&'a str> {
     let addresses = addresses.iter().map(String::as_str);
     addresses.max_by_key(|address| {
-        let mut hasher = DefaultHasher::new();
-        (transaction, address).hash(&mut hasher);
         (
             !failing.contains(address),
-            holder == Some(*address),
-            hasher.finish(),
+            affinity.holder.as_deref() == Some(*address),
+            !affinity.avoided.contains(&hash(address)),
+            hash((transaction, address)),
         )
     })
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Whether the process at this address cannot carry out the call, while another one may. A timeout does not
@@ -112,34 +122,68 @@ pub(super) fn can_fail_over(error: &Status) -> bool {
 /// Beyond this number of branches, those of the oldest transactions lose their affinity.
 const MAX_BRANCHES: usize = 16_384;
 
-type Holders = BTreeMap<(TransactionId, ParticipantId), String>;
+/// What the votes so far say about the process to call for a branch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Affinity {
+    /// The address of the process that holds the promise, after a relayed vote.
+    holder: Option<String>,
+    /// Hashes of the addresses whose processes have not understood the operation.
+    avoided: Vec<u64>,
+}
 
-/// For each branch with a relayed vote and without an acknowledgement, the address of the process that holds
-/// its promise.
+type Branches = BTreeMap<(TransactionId, ParticipantId), Affinity>;
+
+/// The branches that have an affinity, and no acknowledgement yet.
 #[derive(Default)]
-pub(super) struct Affinities(Mutex<Holders>);
+pub(super) struct Affinities(Mutex<Branches>);
 
 impl Affinities {
-    pub(super) fn insert(&self, transaction: TransactionId, participant: &ParticipantId, holder: String) {
-        if holder.len() > Addresses::MAX_BYTES {
-            return;
-        }
-        let mut holders = self.lock();
-        holders.insert((transaction, participant.clone()), holder);
-        if holders.len() > MAX_BRANCHES {
-            holders.pop_first();
+    pub(super) fn prefer(&self, transaction: TransactionId, participant: &ParticipantId, holder: String) {
+        if holder.len() <= Addresses::MAX_BYTES {
+            self.change(transaction, participant, |affinity| {
+                affinity.holder = Some(holder)
+            });
         }
     }
 
-    pub(super) fn get(&self, transaction: TransactionId, participant: &ParticipantId) -> Option<String> {
-        self.lock().get(&(transaction, participant.clone())).cloned()
+    /// Avoids an address. Returns false if it was avoided before, so that no better one is left.
+    pub(super) fn avoid(
+        &self,
+        transaction: TransactionId,
+        participant: &ParticipantId,
+        address: &str,
+    ) -> bool {
+        self.change(transaction, participant, |affinity| {
+            let is_new = !affinity.avoided.contains(&hash(address));
+            affinity.avoided.extend(is_new.then(|| hash(address)));
+            is_new
+        })
+    }
+
+    /// Makes room first, so that the changed branch is never the one that is dropped.
+    fn change<T>(
+        &self,
+        transaction: TransactionId,
+        participant: &ParticipantId,
+        change: impl FnOnce(&mut Affinity) -> T,
+    ) -> T {
+        let (mut branches, branch) = (self.lock(), (transaction, participant.clone()));
+        if branches.len() >= MAX_BRANCHES && !branches.contains_key(&branch) {
+            branches.pop_first();
+        }
+        change(branches.entry(branch).or_default())
+    }
+
+    pub(super) fn get(&self, transaction: TransactionId, participant: &ParticipantId) -> Affinity {
+        let branch = (transaction, participant.clone());
+        self.lock().get(&branch).cloned().unwrap_or_default()
     }
 
     pub(super) fn remove(&self, transaction: TransactionId, participant: &ParticipantId) {
         self.lock().remove(&(transaction, participant.clone()));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Holders> {
+    fn lock(&self) -> MutexGuard<'_, Branches> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -162,15 +206,16 @@ mod tests {
         two.remove("b:1");
         let mut shares: BTreeMap<&str, usize> = BTreeMap::new();
         for transaction in transactions() {
-            let chosen = preferred_address(&three, transaction, None, &[]).unwrap();
+            let chosen = preferred_address(&three, transaction, &Affinity::default(), &[]).unwrap();
             *shares.entry(chosen).or_default() += 1;
             let (without, failing) = (
-                preferred_address(&two, transaction, None, &[]).unwrap(),
-                preferred_address(&three, transaction, None, &["b:1"]).unwrap(),
+                preferred_address(&two, transaction, &Affinity::default(), &[]).unwrap(),
+                preferred_address(&three, transaction, &Affinity::default(), &["b:1"]).unwrap(),
             );
             assert_eq!(without, failing);
             assert_eq!(without == chosen, chosen != "b:1");
-            let none_answers = preferred_address(&three, transaction, None, &["a:1", "b:1", "c:1"]);
+            let none_answers =
+                preferred_address(&three, transaction, &Affinity::default(), &["a:1", "b:1", "c:1"]);
             assert_eq!(none_answers, Some(chosen));
         }
         assert!(
@@ -183,8 +228,13 @@ mod tests {
     fn the_holder_is_preferred_while_it_is_registered_and_answers() {
         let addresses: BTreeSet<String> = ["a:1", "b:1"].map(str::to_owned).into();
         for transaction in transactions() {
-            let choose =
-                |holder, failing: &[&str]| preferred_address(&addresses, transaction, holder, failing);
+            let choose = |holder: Option<&str>, failing: &[&str]| {
+                let affinity = Affinity {
+                    holder: holder.map(str::to_owned),
+                    avoided: Vec::new(),
+                };
+                preferred_address(&addresses, transaction, &affinity, failing)
+            };
             assert_eq!(choose(Some("b:1"), &[]), Some("b:1"));
             assert_eq!(choose(Some("b:1"), &["b:1"]), Some("a:1"));
             assert_eq!(choose(Some("c:1"), &[]), choose(None, &[]));
@@ -225,10 +275,13 @@ mod tests {
         let (affinities, participant) = (Affinities::default(), "stock".parse().unwrap());
         let transaction = |ms: usize| TransactionId::new(Timestamp::from_unix_ms(ms as u64), 0);
         for ms in 0..=MAX_BRANCHES {
-            affinities.insert(transaction(ms), &participant, "a:1".to_owned());
+            affinities.prefer(transaction(ms), &participant, "a:1".to_owned());
         }
-        affinities.insert(transaction(1), &participant, "a".repeat(1000));
-        assert_eq!(affinities.get(transaction(0), &participant), None);
-        assert_eq!(affinities.get(transaction(1), &participant).unwrap(), "a:1");
+        affinities.prefer(transaction(1), &participant, "a".repeat(1000));
+        assert_eq!(affinities.get(transaction(0), &participant).holder, None);
+        assert_eq!(
+            affinities.get(transaction(1), &participant).holder.unwrap(),
+            "a:1"
+        );
     }
 }
