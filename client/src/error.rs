@@ -93,6 +93,15 @@ impl SubmitError {
                 waited,
                 last_error,
             },
+            Self::Refused {
+                reason: reason @ ErrorReason::RequestMismatch,
+                message,
+            } => Self::Refused {
+                reason,
+                message: format!(
+                    "{message}. Another request has the key {key:?}, and may have committed: Client::look_up returns its outcome"
+                ),
+            },
             other => other,
         }
     }

@@ -6,6 +6,7 @@
 // their names are chosen to sort first.
 mod abandoned_connections;
 mod another_language;
+mod answers;
 mod applied;
 mod audit;
 mod bad_input;
