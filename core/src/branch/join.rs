@@ -17,12 +17,15 @@ use crate::mutants::{self, Mutant};
 use crate::reason::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE, UNFINISHED};
 use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, RequestHash, Timestamp, TransactionId, Vote};
 
-const COMMITTING: &str = "the commit of the transaction has begun here, it takes no more operations";
-
 fn refused(reason: impl Into<Reason>) -> JoinAnswer {
     JoinAnswer::Refused {
         reason: reason.into(),
     }
+}
+
+fn committing() -> JoinAnswer {
+    let text = "the commit of the transaction has begun here, it takes no more operations";
+    refused(Reason::new(Cause::Ended, text))
 }
 
 /// Aborts the branch, which has not voted Yes: releases its locks, if any, and also emits the effects `then`.
@@ -130,7 +133,7 @@ pub(super) fn join(
         | Phase::Committing(_)
         | Phase::Recording { .. }
         | Phase::Finished(super::Finish::Committed { .. } | super::Finish::ReadOnly { .. }) => {
-            answer(phase, refused(Reason::new(Cause::Ended, COMMITTING)))
+            answer(phase, committing())
         }
     }
 }
@@ -156,11 +159,11 @@ pub(super) fn handle_resolution(
             return release(transaction, Work::Held { redo }, reason, reply);
         }
         (Resolution::Promised(promise), _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(committing())];
             return (Phase::Prepared(promise.prepared), reply);
         }
         (Resolution::Committed { request_hash }, _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(COMMITTING))];
+            let reply = smallvec![BranchEffect::AnswerPendingJoin(committing())];
             return (Phase::Finished(super::Finish::Committed { request_hash }), reply);
         }
     };
