@@ -36,9 +36,9 @@
 //! transaction, and a `Bind` or `Release` only if the table allows it.
 //!
 //! Replicas never replay an entry over the effects of *later* entries. Such a replay could change the table
-//! in two cases. If two requests bound one key concurrently and the first transaction was then forgotten, the
-//! replay would bind the key to the refused request. The replay would also restore a revocation that an
-//! operator has undone, or that the limit refused.
+//! in two cases. If a key has been released, the replay would bind it to a refused request or an earlier
+//! attempt whose id is not closed yet. The replay would also restore a revocation that an operator has
+//! undone, or that the limit refused.
 //!
 //! During an upgrade, replicas of two versions apply the same log. So each change of [`apply`] waits for a
 //! [`Level`], which the cluster reaches when all its nodes support it.

@@ -97,7 +97,7 @@ pub fn bind_key<N: Node>(
     {
         // For a caller without TLS, the lookup may fall back to another client's binding, although a deposed
         // leader's stale table merely lacks the caller's own.
-        let is_own = known.request_hash == request.request_hash || known.owner.is_none() || client.is_some();
+        let is_own = !known.may_be_foreign(client.as_ref(), request.request_hash);
         return Ok(match freshness {
             Freshness::Applied if !is_own || may_be_outdated(node, &known)? => KeyStep::ReadBarrier,
             Freshness::Applied | Freshness::Confirmed => KeyStep::Bound(known),
@@ -151,11 +151,12 @@ pub fn resolve_key<N: Node>(
 ) -> Result<KeyResolution, N::Error> {
     let (transaction, asked) = (keyed.request.transaction, keyed.request.request_hash);
     let is_same = binding.request_hash == asked;
+    let is_own = !binding.may_be_foreign(keyed.key.client.as_ref(), asked);
     match (keyed.attempt, &binding.attempt) {
         (Attempt::Only, Attempt::Only) | (Attempt::OneShot, Attempt::Only | Attempt::OneShot) if is_same => {
             return Ok(KeyResolution::Run);
         }
-        (Attempt::Interactive { .. }, Attempt::Interactive { members, .. }) => {
+        (Attempt::Interactive { .. }, Attempt::Interactive { members, .. }) if is_own => {
             return Ok(match is_same && transaction == binding.transaction {
                 true => KeyResolution::Run,
                 false => KeyResolution::Adopt(members.clone()),
@@ -163,7 +164,7 @@ pub fn resolve_key<N: Node>(
         }
         _ => {}
     }
-    if let Some(decision) = decision_of(node, binding)? {
+    if is_own && let Some(decision) = decision_of(node, binding)? {
         let answers = match (keyed.attempt, binding.attempt.standing(&decision)) {
             // This caller takes an abort as final, and goes on under a new key.
             (Attempt::Only, Standing::Open) => false,

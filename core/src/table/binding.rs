@@ -200,6 +200,13 @@ impl KeyBinding {
         let is_same_holder = holder.is_some() && holder == self.holder;
         client.is_none() || self.owner.is_none() || self.owner.as_ref() == client || is_same_holder
     }
+
+    /// Whether the binding may be that of another client. A caller without TLS is known only by its request,
+    /// so it must neither get the outcome of such a binding nor take it over: its retry with a certificate
+    /// would not find that attempt, and commit a second time.
+    pub(crate) fn may_be_foreign(&self, client: Option<&ClientId>, asked: RequestHash) -> bool {
+        client.is_none() && self.owner.is_some() && self.request_hash != asked
+    }
 }
 
 /// Whether the key passes from the attempt `after` to `next`.
@@ -238,7 +245,8 @@ fn open_attempt<V: View>(
         };
         let is_meant = (Some(previous.transaction) == after || ignores_after)
             && previous.transaction != next.transaction
-            && previous.is_usable_by(next.owner.as_ref(), next.holder);
+            && previous.is_usable_by(next.owner.as_ref(), next.holder)
+            && !previous.may_be_foreign(next.owner.as_ref(), next.request_hash);
         if !is_meant {
             continue;
         }
