@@ -136,6 +136,8 @@ pub(super) async fn connect_tcp(endpoint: &Endpoint) -> Result<TcpStream, BoxErr
     tcp.set_keepalive(endpoint.get_tcp_keepalive());
     tcp.set_keepalive_interval(endpoint.get_tcp_keepalive_interval());
     tcp.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(crate::settings::unacknowledged_timeout(endpoint));
     tcp.set_connect_timeout(endpoint.get_connect_timeout());
     Ok(tcp.oneshot(endpoint.uri().clone()).await?.into_inner())
 }
@@ -200,6 +202,24 @@ mod tests {
             accepted = listener.accept() => drop(accepted.unwrap()),
             answer = client.get_outcome(GetOutcomeRequest::default()) => panic!("{answer:?}"),
         }
+    }
+
+    /// Loopback loses no packets, so a server that never reads stands in for a partition.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_connection_without_pings_ends_when_its_data_is_not_delivered() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let patience = std::time::Duration::from_secs(60);
+        let keepalive = Keepalive {
+            connect_timeout: patience,
+            ..Keepalive::default()
+        };
+        let endpoint = keepalive.participant_endpoint(&listener.local_addr().unwrap().to_string());
+        let mut stream = connect_tcp(&endpoint.unwrap()).await.unwrap();
+        let mut endless = tokio::io::repeat(0);
+        let sent = tokio::time::timeout(patience, tokio::io::copy(&mut endless, &mut stream)).await;
+        let error = sent.expect("the connection is still open").unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]

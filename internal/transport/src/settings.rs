@@ -103,6 +103,17 @@ impl Keepalive {
     }
 }
 
+/// How long sent data may stay unacknowledged on a connection with TCP keep-alive: as long as the probes of an
+/// idle one may stay unanswered.
+///
+/// TCP sends no probes while it retransmits, and doubles its pause each time. Without this limit, new calls
+/// would queue on a dead connection after a partition has healed, for up to as long as the partition lasted.
+#[cfg(target_os = "linux")]
+pub(crate) fn unacknowledged_timeout(endpoint: &Endpoint) -> Option<Duration> {
+    let probing = endpoint.get_tcp_keepalive_interval()? * endpoint.get_tcp_keepalive_retries()?;
+    Some(endpoint.get_tcp_keepalive()? + probing)
+}
+
 /// Maximum message size: gRPC's usual 4 MiB. Larger data is sent in chunks.
 pub const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
 

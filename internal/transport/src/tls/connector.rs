@@ -124,8 +124,9 @@ impl Credentials {
     /// The connection keeps using the certificates of its handshake. When one of them expires or its
     /// authority is removed, the connection closes, even in the middle of calls. So make another channel once
     /// a day, and whenever [`reloads`](Self::reloads) has risen; running calls continue on the old channel.
-    /// Also make another one after a call has timed out: the channel sends no pings, and TCP takes a quarter
-    /// of an hour to detect a failed machine while data is unacknowledged.
+    ///
+    /// On Linux the channel reconnects when the server's machine has acknowledged nothing for three seconds.
+    /// Elsewhere TCP takes minutes to detect that, so make another channel after a call has timed out.
     ///
     /// # Errors
     ///
