@@ -13,7 +13,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use crate::mutants::{self, Mutant};
-use crate::{BUSY, HoldId, IdError, Operation, Timestamp, TransactionId, Vote};
+use crate::{HoldId, IdError, Operation, Timestamp, TransactionId, Vote};
 
 /// The prefix of an operation that takes over holds. No JSON text begins with it.
 const HOLDS_PREFIX: &str = "unanimo-holds ";
@@ -54,7 +54,7 @@ impl HoldId {
     pub fn vote(&self, found: Option<Hold>, transaction: TransactionId) -> Vote {
         match found {
             Some(hold) if hold.may_be_promised_by(transaction) => Vote::Yes,
-            Some(_) => Vote::no(format!("{BUSY} another transaction has promised the hold {self}")),
+            Some(_) => Vote::busy(format!("another transaction has promised the hold {self}")),
             None => Vote::no(format!("the hold {self} has expired, or was released")),
         }
     }

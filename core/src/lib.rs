@@ -121,7 +121,7 @@ pub use call_end::{CallEnd, EarlierCall, LastRefusal, Reach};
 pub use decision::{AbortReason, Decision, IgnoreReason, Violation};
 pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};
-pub use reason::{BUSY, CLOSED, Cause, Reason};
+pub use reason::{Cause, Reason};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{causes, error_chain, panic_text, with_causes};

@@ -94,8 +94,7 @@ struct Parts {
 }
 
 /// A bare text with this prefix has the cause [`Cause::Busy`].
-#[doc(hidden)]
-pub const BUSY: &str = "busy:";
+const BUSY: &str = "busy:";
 
 // The texts of the protocol's own reasons. They never change, because stored records have them without a
 // cause.
@@ -106,8 +105,7 @@ pub(crate) const EXPIRED: &str =
     "the deadline passed before the commit was requested, or the participant shut down";
 pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
 pub(crate) const PROMISE_LOST: &str = "the participant's database no longer has the promise";
-#[doc(hidden)]
-pub const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
+const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
 pub(crate) const OTHER_WORK: &str =
     "the vote was requested without a receipt of exactly the calls that this participant holds";
 pub(crate) const UNFINISHED: &str = "an operation was still running when the commit was requested";

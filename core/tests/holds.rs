@@ -4,7 +4,7 @@
 
 mod selected_mutant;
 
-use unanimo_core::{BUSY, Hold, HoldId, Operation, Timestamp, TransactionId, Vote, holds_of};
+use unanimo_core::{Cause, Hold, HoldId, Operation, Timestamp, TransactionId, Vote, holds_of};
 
 fn transaction(n: u64) -> TransactionId {
     TransactionId::new(Timestamp::from_unix_ms(n), 0)
@@ -42,7 +42,7 @@ fn a_taken_hold_is_busy_and_a_missing_one_is_not() {
         hold.vote(Some(state), transaction(1))
     };
     assert_eq!([vote(None), vote(Some(1))], [Vote::Yes, Vote::Yes]);
-    let is_busy = |vote: Vote| matches!(vote, Vote::No { reason } if reason.starts_with(BUSY));
+    let is_busy = |vote: Vote| matches!(vote, Vote::No { reason } if reason.cause() == Cause::Busy);
     assert!(is_busy(vote(Some(2))));
     let gone = hold.vote(None, transaction(1));
     assert!(gone != Vote::Yes && !is_busy(gone));

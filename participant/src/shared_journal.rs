@@ -10,9 +10,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-pub use unanimo_core::CLOSED;
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{Generation, RequestHash, TransactionId};
+use unanimo_core::{Generation, Reason, RequestHash, TransactionId};
 
 use crate::ResourceError;
 
@@ -50,6 +49,10 @@ pub trait SharedJournal: Send + Sync + 'static {
 
     /// Records the promise, and makes the work of the transaction durable. After an error the outcome is
     /// unknown until [`find`](Self::find) returns it.
+    ///
+    /// The record has the result of this run of the operation, and another run may have another result. So
+    /// `find` must never return a record together with the work of another run. A branch with a result is
+    /// promised even if it has changed nothing.
     fn promise(
         &self,
         transaction: TransactionId,
@@ -128,7 +131,7 @@ pub enum Promise {
     /// The promise is refused, and the work is rolled back.
     No {
         /// Why the vote is No.
-        reason: String,
+        reason: Reason,
     },
     /// Another process has promised or committed the transaction.
     Elsewhere,

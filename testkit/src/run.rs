@@ -245,14 +245,14 @@ impl<S: Service> Run<S> {
             }
         }
         let is_yes = |(sent, answer): &(Message, Answer), number: u8| {
-            matches!(sent, Message::Prepare(of, _) if *of == number) && *answer == Answer::Voted(Vote::Yes)
+            matches!(sent, Message::Prepare(of, _) if *of == number) && answer.is_yes()
         };
         if let Message::Abort(number) = message
             && self.sent.iter().any(|sent| is_yes(sent, number))
         {
             self.released.insert(number);
         }
-        if answer == Answer::Voted(Vote::Yes) && self.waits_for_this_promise() {
+        if answer.is_yes() && self.waits_for_this_promise() {
             self.arm_trigger();
         }
         self.sent.push((message, answer.clone()));
@@ -318,7 +318,7 @@ impl<S: Service> Run<S> {
     /// Prepares an operation that has to succeed.
     pub(crate) fn yes(&mut self, number: u8, operation: &Bytes, when: &str) -> Result<(), String> {
         match self.prepare(number, operation)? {
-            Vote::Yes => Ok(()),
+            Vote::Yes | Vote::YesWith(_) => Ok(()),
             other => Err(format!("{when}: voted {other}")),
         }
     }

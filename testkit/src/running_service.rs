@@ -74,6 +74,12 @@ pub(crate) enum Answer {
     Acknowledged,
 }
 
+impl Answer {
+    pub(crate) fn is_yes(&self) -> bool {
+        matches!(self, Self::Voted(vote) if vote.is_yes())
+    }
+}
+
 /// The result of a Prepare that was overtaken by its Abort.
 pub(crate) struct OvertakenPrepare {
     pub(crate) vote: Vote,

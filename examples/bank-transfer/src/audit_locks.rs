@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use unanimo_client::{Client, Operation as BranchOperation, TransactionId};
-use unanimo_core::{BUSY, Timestamp};
+use unanimo_core::Timestamp;
 use unanimo_participant::Preparation;
 use unanimo_transport::{Clock as _, SystemClock};
 
@@ -116,7 +116,7 @@ impl AuditLocks {
             ));
         }
         if self.audits.len() >= MAX_AUDITS && !self.audits.contains_key(&audit) {
-            return Err(format!("{BUSY} too many concurrent audits"));
+            return Err("busy: too many concurrent audits".to_owned());
         }
         self.audits.insert(audit, AuditLock::Announced { cut });
         Ok(())
@@ -155,7 +155,7 @@ impl AuditLocks {
 /// A transient No: a retry as a new transaction may succeed.
 pub fn busy(why: &str) -> Preparation {
     Preparation::No {
-        reason: format!("{BUSY} {why}"),
+        reason: format!("busy: {why}"),
     }
 }
 

@@ -13,7 +13,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_client::{AbortReason, Client, Decision};
-use unanimo_core::BUSY;
+use unanimo_core::Cause;
 use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::shared_journals::{TIMEOUT, assert_audit_passes, connect, start};
@@ -85,8 +85,7 @@ async fn submit(client: &Client, number: u32) -> SubmittedTransfer {
         .unwrap();
     // A stalled machine may delay an earlier transfer's commit, and so exhaust the wait for a lock or a
     // connection.
-    let is_busy =
-        matches!(&decision, Decision::Abort(AbortReason::VotedNo { reason, .. }) if reason.starts_with(BUSY));
+    let is_busy = matches!(&decision, Decision::Abort(AbortReason::VotedNo { reason, .. }) if reason.cause() == Cause::Busy);
     let has_timed_out = is_busy && begun.elapsed() >= LOCK_TIMEOUT;
     assert!(decision.is_commit() || has_timed_out, "{transaction}: {decision}");
     SubmittedTransfer {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
-use unanimo_core::{BUSY, HoldId, ParticipantId};
+use unanimo_core::{Cause, HoldId, ParticipantId, Reason};
 use unanimo_trace::LogLimiter;
 
 use crate::ResourceError;
@@ -45,10 +45,10 @@ pub enum HoldSearch {
 
 impl HoldSearch {
     /// The reason to report for a refusal that follows this search. If an expired hold may have caused the
-    /// refusal, the reason gets the prefix `busy:`, which tells the caller that a retry may succeed.
-    pub fn refusal(self, reason: String) -> String {
+    /// refusal, the service is only busy, because a retry may succeed.
+    pub fn refusal(self, reason: Reason) -> Reason {
         match self {
-            Self::Incomplete if !reason.starts_with(BUSY) => format!("{BUSY} {reason}"),
+            Self::Incomplete if reason.cause() == Cause::Refused => Reason::busy(reason),
             Self::Complete | Self::Incomplete => reason,
         }
     }

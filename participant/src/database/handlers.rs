@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use unanimo_core::{Cause, Reason};
 
 /// Prefix of a ticket. No JSON text begins with these bytes, so a JSON operation is never mistaken for a
 /// ticket.
@@ -47,9 +48,19 @@ impl<Q> Handlers<Q> {
         }
     }
 
-    /// Takes the queries. None if the call has ended.
-    pub fn take(&self, operation: &Bytes) -> Option<Q> {
-        self.lock().remove(operation)
+    /// Takes the queries.
+    ///
+    /// # Errors
+    ///
+    /// The reason for a No, if the call has ended.
+    pub fn take(&self, operation: &Bytes) -> Result<Q, Reason> {
+        let ended = || {
+            Reason::new(
+                Cause::WorkLost,
+                "the application call ended before its queries ran",
+            )
+        };
+        self.lock().remove(operation).ok_or_else(ended)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, Q>> {

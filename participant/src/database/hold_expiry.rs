@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
-use unanimo_core::{BUSY, HoldId, ParticipantId};
+use unanimo_core::{Cause, HoldId, ParticipantId, Reason};
 
 use super::call_batcher::CallBatcher;
 use super::expired_holds::{ExpiredHolds, HoldSearch};
@@ -125,10 +125,11 @@ impl HoldExpiry {
     /// refusals share a search.
     pub async fn make_room(
         &self,
-        reason: &str,
+        reason: &Reason,
         search: impl Future<Output = Result<HoldSearch, ResourceError>>,
     ) -> Option<HoldSearch> {
-        if !self.is_enabled() || reason.starts_with(BUSY) {
+        // A failed `reserve` must not run again: it may have committed changes itself.
+        if !self.is_enabled() || reason.cause() != Cause::Refused {
             return None;
         }
         match timeout(self.operation_timeout, self.searches.run(search)).await {
@@ -156,7 +157,8 @@ mod tests {
             sleep(second).await;
             Ok(Vec::new())
         };
-        let refuse = |_| expiry.make_room("sold out", expiry.search(find, |_| ready(Ok(true))));
+        let sold_out = Reason::from("sold out");
+        let refuse = |_| expiry.make_room(&sold_out, expiry.search(find, |_| ready(Ok(true))));
         assert_eq!(
             join_all((0..20).map(refuse)).await,
             [Some(HoldSearch::Complete); 20]

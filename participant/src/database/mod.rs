@@ -6,6 +6,7 @@
 //!
 //! - [`reservations`], [`HoldExpiry`] and [`DecisionQueue`] run reservations, and the holds that customers
 //!   take before there is a transaction.
+//! - [`Operations`] finds the service's function for an operation, and [`queries`] erases its type.
 //! - [`Handlers`] passes the queries of a request handler to the SQL transaction of its branch.
 //! - [`EarlierRuns`], [`sweep()`] and [`LocalHealth`] clean up after processes and calls that have died,
 //!   whose sessions and locks would otherwise stay at the server.
@@ -17,10 +18,15 @@ mod expired_holds;
 mod fencing;
 mod handlers;
 mod hold_expiry;
+mod operations;
 mod promise_checks;
+pub mod queries;
 pub mod reservations;
 mod sweep;
 
+use std::error::Error;
+
+use unanimo_core::{Reason, causes};
 use unanimo_trace::LogLimiter;
 
 use crate::TransactionId;
@@ -32,11 +38,14 @@ pub use expired_holds::HoldSearch;
 pub use fencing::{LocalHealth, admit_heartbeat, log_fencing};
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;
+pub use operations::Operations;
 pub use promise_checks::{count_lost, count_reappeared};
 pub use sweep::{abort_interrupted, sweep};
 pub use unanimo_transport::exchange::yield_to_ready_tasks;
 
 pub use crate::resource_manager::queue_deadline;
+
+type BoxError = Box<dyn Error + Send + Sync>;
 
 static SQL_FAULTS: LogLimiter = LogLimiter::new();
 
@@ -47,4 +56,10 @@ pub fn log_sql_fault(transaction: TransactionId, error: &str, code: &str) {
     if let Some(omitted) = SQL_FAULTS.admit() {
         tracing::warn!(%transaction, error, code, omitted, "statement failed; check the service's SQL and privileges, and the server");
     }
+}
+
+/// The reason that a service's function has returned as its error. That is how the queries of an interactive
+/// transaction refuse, which return no vote.
+pub fn find_reason(error: &(dyn Error + 'static)) -> Option<Reason> {
+    causes(error).find_map(|cause| cause.downcast_ref().cloned())
 }

@@ -2,8 +2,8 @@
 //!
 //! During a rollout an initiator may send a field that this process does not know yet. By default serde skips
 //! such a field, so the process would promise a part of the operation, such as a transfer without its fee,
-//! while the other members apply all of it. Instead the process refuses the operation as busy, because a
-//! later attempt may reach a process that knows the field.
+//! while the other members apply all of it. Instead the process answers that it does not understand the
+//! operation, and the leader asks the service's other processes, which may know the field.
 
 mod probe;
 
@@ -12,7 +12,7 @@ use std::error::Error;
 use serde::de::DeserializeOwned;
 use serde_ignored::Path;
 use thiserror::Error;
-use unanimo_core::BUSY;
+use unanimo_core::Reason;
 
 /// An operation cannot be parsed.
 #[derive(Debug, Error)]
@@ -31,7 +31,7 @@ pub enum OperationError {
 /// Parses an operation from JSON, and refuses fields that its type would ignore, at any depth.
 ///
 /// The adapters for databases call this function. A [`ResourceManager`](crate::ResourceManager) of your own
-/// answers an error with a No whose reason is [`refusal_reason`]. A type that means to accept any field has
+/// answers an error with `refusal_reason(&error).into()`. A type that means to accept any field has
 /// to keep it, as with `#[serde(flatten)] others: serde_json::Map<String, serde_json::Value>`.
 ///
 /// # Errors
@@ -53,15 +53,15 @@ pub fn parse_operation<O: DeserializeOwned>(json: &[u8]) -> Result<O, OperationE
     }
 }
 
-/// The reason of the No for an operation that cannot be parsed. For an [unknown
-/// field](OperationError::UnknownField) it begins with `busy:`.
-pub fn refusal_reason(error: &(dyn Error + 'static)) -> String {
-    match error.downcast_ref() {
+/// The reason of the No for an operation that cannot be parsed. Its cause is
+/// [`NotUnderstood`](crate::Cause::NotUnderstood).
+pub fn refusal_reason(error: &(dyn Error + 'static)) -> Reason {
+    Reason::not_understood(match error.downcast_ref() {
         Some(OperationError::UnknownField { .. }) => {
-            format!("{BUSY} {error}; upgrade the service, or leave the field out")
+            format!("{error}; upgrade the service, or leave the field out")
         }
         Some(OperationError::Malformed(_)) | None => format!("malformed operation: {error}"),
-    }
+    })
 }
 
 #[cfg(test)]

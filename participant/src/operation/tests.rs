@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::{OperationError, parse_operation, refusal_reason};
+use crate::Cause;
 
 #[derive(Debug, Deserialize)]
 struct Payment {
@@ -76,14 +77,14 @@ fn assert_refuses_fee<O: DeserializeOwned + Debug>(mut operation: Value, pointer
         let error = parse_operation::<O>(operation.to_string().as_bytes()).unwrap_err();
         let reason = refusal_reason(&error);
         assert!(
-            reason.starts_with("busy:") && reason.contains("\"fee\""),
+            reason.cause() == Cause::NotUnderstood && reason.contains("\"fee\""),
             "{reason}"
         );
     }
 }
 
 #[test]
-fn an_unknown_field_is_refused_as_busy_in_every_representation() {
+fn an_unknown_field_is_not_understood_in_every_representation() {
     let payment = json!({ "cents": 97, "note": "rent" });
     let tagged = json!({ "kind": "Pay", "amount": 97, "note": null });
     assert_refuses_fee::<Payment>(payment.clone(), "");
@@ -123,7 +124,7 @@ fn a_type_that_keeps_every_field_accepts_any() {
 }
 
 #[test]
-fn a_malformed_operation_is_refused_for_good() {
+fn a_malformed_operation_is_not_understood() {
     for operation in [
         "",
         "{",
@@ -133,7 +134,9 @@ fn a_malformed_operation_is_refused_for_good() {
     ] {
         let error = parse_operation::<Payment>(operation.as_bytes()).unwrap_err();
         assert!(matches!(error, OperationError::Malformed(_)), "{operation}");
-        assert!(refusal_reason(&error).starts_with("malformed operation: "));
+        let reason = refusal_reason(&error);
+        assert_eq!(reason.cause(), Cause::NotUnderstood);
+        assert!(reason.starts_with("malformed operation: "));
     }
 }
 

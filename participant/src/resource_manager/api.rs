@@ -34,6 +34,7 @@ pub enum Preparation {
     },
     /// A Yes with a result for the initiator, which the participant records with the promise. The result of
     /// `vote` replaces that of a one-shot `prepare`. In an interactive transaction only that of `vote` counts.
+    /// After a result `vote` must not answer ReadOnly.
     YesWith {
         /// As in [`Yes`](Self::Yes).
         redo: Bytes,
@@ -53,6 +54,30 @@ pub enum Preparation {
     /// A No with a cause, such as [`Reason::busy`], or with a typed refusal, from [`Reason::refuse`].
     /// [`No`](Self::No) is its short form.
     NoWith(Reason),
+}
+
+impl Preparation {
+    /// A Yes, with this result if there is one.
+    pub fn yes(redo: Bytes, result: Option<Output>) -> Self {
+        match result {
+            Some(result) => Self::YesWith { redo, result },
+            None => Self::Yes { redo },
+        }
+    }
+
+    /// Whether this is a Yes, with or without a result.
+    pub fn is_yes(&self) -> bool {
+        matches!(self, Self::Yes { .. } | Self::YesWith { .. })
+    }
+
+    /// The reason of a No, in either form.
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            Self::No { reason } => Some(reason.as_str().into()),
+            Self::NoWith(reason) => Some(reason.clone()),
+            Self::Yes { .. } | Self::YesWith { .. } | Self::ReadOnly => None,
+        }
+    }
 }
 
 impl From<Reason> for Preparation {
@@ -263,9 +288,8 @@ pub trait ResourceManager: Send + Sync + 'static {
         operation: Bytes,
     ) -> impl Future<Output = Result<Preparation, ResourceError>> + Send {
         let _ = (transaction, redo, operation);
-        ready(Ok(Preparation::No {
-            reason: "this service accepts only one operation per transaction".to_owned(),
-        }))
+        let reason = Reason::not_understood("this service accepts only one operation per transaction");
+        ready(Ok(reason.into()))
     }
 
     /// Makes everything that the transaction holds here durable until its decision, across restarts. This is

@@ -23,6 +23,9 @@ const LOCK_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of reported holders.
 const MAX_LOCK_HOLDERS: usize = 16;
 
+const READ_ONLY_AFTER_RESULT: &str = "the resource manager gave a result, and then voted ReadOnly: a result needs a promise, so `vote` has \
+                                      to answer Yes";
+
 /// Makes the calls to the resource manager. Once the participant has stopped, the users of this type cancel
 /// running calls by dropping them.
 pub(crate) struct ResourceCalls {
@@ -202,12 +205,11 @@ impl ResourceCalls {
                     result: result.or(work_result),
                 });
             }
-            // The result has to be recorded, so the branch promises although it holds nothing.
+            // Only a promise records a result. The resource manager has released the branch, so it could not
+            // commit one.
             Ok(Resolution::ReadOnly) if work_result.is_some() => {
-                return Some(Resolution::Yes {
-                    redo: work_redo,
-                    result: work_result,
-                });
+                let reason = Reason::failed(READ_ONLY_AFTER_RESULT);
+                return Some(Resolution::No { reason });
             }
             Ok(Resolution::No { reason }) => (reason, work_redo),
             Ok(resolution) => return Some(resolution),

@@ -19,6 +19,28 @@ use unanimo_table::{MemoryTable, Table as _};
 use crate::support::{Call, Peer, Recorder, World, reason, transaction};
 
 #[tokio::test]
+async fn a_restart_keeps_results_and_typed_refusals() {
+    let world = World::new();
+    let (participant, peer) = world.start().await;
+    // Longer than the text of a reason, which is cut.
+    let long = "7".repeat(2000);
+    let votes = [
+        (transaction(1), "result 42".to_owned(), Vote::yes(42)),
+        (transaction(2), format!("refuse {long}"), Vote::refuse([&long])),
+    ];
+    for (id, operation, vote) in &votes {
+        assert_eq!(peer.prepare(*id, operation).await.unwrap().vote, *vote);
+    }
+    participant.shutdown().await;
+    world.crash(0);
+
+    let (_participant, peer) = world.start().await;
+    for (id, _, vote) in votes {
+        assert_eq!(peer.prepare(id, "result 43").await.unwrap().vote, vote);
+    }
+}
+
+#[tokio::test]
 async fn a_restart_keeps_promises_and_outcomes() {
     let world = World::new();
     let (participant, peer) = world.start().await;

@@ -24,9 +24,7 @@ use tonic_health::pb::health_client::HealthClient;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
 use unanimo_harness::wait_until;
-use unanimo_participant::shared_journal::{
-    CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState,
-};
+use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{
     Bytes, Durable, Participant, ParticipantOptions, Preparation, ResourceError, ResourceManager, Settlement,
     TransactionId,
@@ -178,13 +176,15 @@ impl SharedJournal for Journal {
     ) -> JournalFuture<'_, Promise> {
         self.answer(|state| {
             if let Some(reason) = self.refusal.clone() {
-                return Promise::No { reason };
+                return Promise::No {
+                    reason: reason.into(),
+                };
             }
             match self.promises.lock().unwrap().get(&transaction) {
                 Some(Lookup::Promised { .. } | Lookup::Committed { .. }) => return Promise::Elsewhere,
                 Some(Lookup::Closed { .. }) => {
                     return Promise::No {
-                        reason: CLOSED.to_owned(),
+                        reason: unanimo_core::Reason::closed(),
                     };
                 }
                 _ => {}

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tonic::Status;
-use unanimo_core::{TransactionId, Vote};
+use unanimo_core::{Cause, TransactionId, Vote};
 use unanimo_harness::wait_until;
 use unanimo_participant::Participant;
 
@@ -270,4 +270,15 @@ async fn operations_share_one_vote_and_reads_need_none() {
     assert_eq!(votes, [1, 0]);
     service.commit(changing).await.unwrap();
     service.assert_clean().await;
+}
+
+#[tokio::test]
+async fn a_result_without_a_promise_is_a_failure() {
+    let service = VotingService::start(Kind::OneShot).await;
+    let voted = service.peer.prepare(transaction(1), "result 42, vote read").await;
+    let Vote::No { reason } = voted.unwrap().vote else {
+        panic!("the result is promised, or dropped");
+    };
+    assert_eq!(reason.cause(), Cause::Failed, "{reason}");
+    assert_eq!(service.world.recorder.holds(), []);
 }

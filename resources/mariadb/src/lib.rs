@@ -68,7 +68,7 @@ pub use manager::MariaDb;
 pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
-pub use unanimo_core::{HoldId, Vote};
+pub use unanimo_core::{HoldId, Output, Reason, Vote};
 pub use unanimo_sql::mariadb::connection_string::ConnectError;
 pub use unanimo_sql::mariadb::connector::Connector;
 pub use unanimo_sql::mariadb::server_error::ServerError;

@@ -95,8 +95,8 @@ impl MariaDb {
         Reservations::new(database, service)
     }
 
-    /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::operation`] it only
-    /// joins interactive transactions.
+    /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::on`] it only joins
+    /// interactive transactions.
     ///
     /// # Errors
     ///

@@ -18,7 +18,7 @@ use std::time::Duration;
 use mysql_async::Params;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::Vote;
+use unanimo_core::{Reason, Vote};
 use unanimo_participant::database::reservations::{self, Request};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -57,7 +57,10 @@ pub trait Reservation: Send + Sync + 'static {
     ///
     /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a
     /// change to all processes before initiators use it, and give new fields a default. A version that lacks
-    /// a field refuses the operation as busy, and leaves a stored one to a version that has the field.
+    /// a field or a variant does not understand the operation, and leaves it to a version that has it.
+    ///
+    /// The variants of an enum are named operations: with `#[serde(rename_all = "snake_case")]`,
+    /// `Debit(Payment)` is what an initiator calls as `"debit"`.
     type Operation: DeserializeOwned + Send + Sync;
 
     /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set
@@ -72,13 +75,13 @@ pub trait Reservation: Send + Sync + 'static {
     }
 
     /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps
-    /// that can fail belong here. It may run before the `confirm` of a transaction that has already
-    /// committed, and may be retried after a No.
+    /// that can fail belong here, and so does the result for the initiator: [`Vote::yes`]. It may run before
+    /// the `confirm` of a transaction that has already committed, and may be retried after a No.
     ///
     /// # Errors
     ///
-    /// An error becomes a No vote. After a constraint violation the No is final; after a lock timeout or a
-    /// deadlock its reason indicates that a retry may succeed.
+    /// An error is a No: a constraint violation is a refusal, a lock conflict is busy, and any other error is
+    /// a failure. Only a refusal makes the library release expired holds, and try again.
     fn reserve(
         &self,
         sql: &mut Sql,
@@ -182,8 +185,7 @@ impl<R: Reservation> Reservations<R> {
         let database = &self.database;
         let shares_journal = database.names().shares_journal;
         if let (Request::Malformed(error), false) = (request, shares_journal) {
-            let reason = refusal_reason(&**error);
-            return Ok(Preparation::No { reason });
+            return Ok(refusal_reason(&**error).into());
         }
         let deadline = database.deadline();
         let begun = match shares_journal {
@@ -200,19 +202,19 @@ impl<R: Reservation> Reservations<R> {
         let refused = match voted.map_err(|_| database.operation_timed_out())? {
             // The SQL transaction stays open, because the record of the promise and the reservation are
             // committed together.
-            Ok(Vote::Yes | Vote::YesWith(_)) if shares_journal => {
+            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) if shares_journal => {
                 call.finish(Some(Branch::Held(session, bytes)));
                 let redo = Redo::Reserved.to_bytes();
-                return Ok(Preparation::Yes { redo });
+                return Ok(Preparation::yes(redo, yes.result().cloned()));
             }
-            Ok(Vote::Yes | Vote::YesWith(_)) => {
+            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) => {
                 let reservation = table::reservation(database.names(), transaction, &bytes);
                 match with_timeout(session.commit(table::RESERVE, reservation)).await? {
                     Ok(()) => {
                         call.finish(Some(Branch::Promised(None)));
                         session.end();
                         let redo = Redo::Reserved.to_bytes();
-                        return Ok(Preparation::Yes { redo });
+                        return Ok(Preparation::yes(redo, yes.result().cloned()));
                     }
                     Err(failure) => failure,
                 }
@@ -235,7 +237,7 @@ impl<R: Reservation> Reservations<R> {
                     Err(failure) => failure,
                 }
             }
-            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
+            Ok(Vote::No { reason }) => reason.into(),
             Err(failure) => failure,
         };
         report_if_ended(database.names(), transaction, &refused);
@@ -244,7 +246,7 @@ impl<R: Reservation> Reservations<R> {
             true => {
                 let reason = refused.into_reason()?;
                 self.journal()
-                    .end_unpromised(Preparation::No { reason }, session, call, transaction)
+                    .end_unpromised(reason.into(), session, call, transaction)
                     .await
             }
         }
@@ -276,8 +278,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
 
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
         let reason = "this service uses reservations and accepts only one operation per transaction; multiple operations and interactive \
-                      queries require MariaDb::xa".to_owned();
-        Ok(Preparation::No { reason })
+                      queries require MariaDb::xa";
+        Ok(Reason::not_understood(reason).into())
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {

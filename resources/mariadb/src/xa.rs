@@ -6,8 +6,9 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
-use unanimo_core::Vote;
-use unanimo_participant::database::{Handlers, is_ticket};
+use unanimo_core::{Reason, Vote};
+use unanimo_participant::database::queries::{self, Queries};
+use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager,
     TransactionId, parse_operation, refusal_reason,
@@ -23,34 +24,61 @@ use crate::names::Redo;
 type Run = Arc<dyn Fn(Sql, Bytes) -> BoxFuture<'static, Result<Vote, BoxError>> + Send + Sync>;
 
 /// The queries of one call in an interactive transaction.
-type Queries = Box<dyn FnOnce(Sql) -> BoxFuture<'static, Result<Vote, BoxError>> + Send>;
+type BoxedQueries = Box<dyn FnOnce(Sql) -> BoxFuture<'static, Result<Vote, BoxError>> + Send>;
 
 /// The resource manager of a service whose SQL runs in XA transactions. Clones share its connections.
 #[derive(Clone)]
 pub struct Xa {
     branches: Arc<XaBranches>,
-    operation: Option<Run>,
-    handlers: Arc<Handlers<Queries>>,
+    operations: Operations<Run>,
+    handlers: Arc<Handlers<BoxedQueries>>,
 }
 
 impl Xa {
     pub(crate) fn new(branches: Arc<XaBranches>) -> Self {
         Self {
             branches,
-            operation: None,
+            operations: Operations::default(),
             handlers: Arc::default(),
         }
     }
 
-    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of
-    /// operations.
+    /// Adds the function that executes the operation of this name, which an initiator calls with
+    /// `.call(participant, name, arguments)`. The arguments are JSON. If they have a field that `O` lacks, or
+    /// if no function has the name, this process does not understand the operation, and the leader asks the
+    /// service's other processes.
     ///
-    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes and the decision is
-    /// Commit. An error becomes a No vote. After a constraint violation the No is final; after a lock timeout
-    /// or a deadlock its reason indicates that a retry may succeed.
+    /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other
+    /// participants do so as well. [`Vote::yes`] gives the initiator a result, and [`Vote::refuse`] a typed
+    /// refusal. An error is a No: a constraint violation is a refusal, a lock conflict is busy, and any other
+    /// error is a failure, after which the transaction may run again under its key.
     ///
     /// **An operation must change each row that its Yes depends on.** A crash of the server releases the
     /// locks on rows that were locked (`FOR UPDATE`) but not changed.
+    ///
+    /// # Panics
+    ///
+    /// If the name already has a function.
+    #[must_use]
+    #[track_caller]
+    pub fn on<O, F>(mut self, name: &str, run: F) -> Self
+    where
+        O: DeserializeOwned,
+        // Lets the compiler infer the type of a closure's first parameter.
+        F: AsyncFnOnce(&mut Sql, O) -> Result<Vote, BoxError>,
+        F: for<'a> Queries<'a, Sql, (O,), Read = Vote> + Clone + Sync + 'static,
+    {
+        let run = queries::json(run);
+        let lend: Run = Arc::new(move |mut sql, arguments| {
+            let run = Arc::clone(&run);
+            async move { run(&mut sql, arguments).await }.boxed()
+        });
+        self.operations.add(name, lend);
+        self
+    }
+
+    /// Like [`on`](Self::on), without a name: the function gets the whole JSON of each operation that has no
+    /// registered name.
     #[must_use]
     pub fn operation<O, F, R>(self, run: F) -> Self
     where
@@ -61,7 +89,7 @@ impl Xa {
         self.with(Arc::new(move |sql, operation| {
             match parse_operation(&operation) {
                 Ok(operation) => run(sql, operation).boxed(),
-                Err(error) => ready(Ok(Vote::no(refusal_reason(&error)))).boxed(),
+                Err(error) => ready(Ok(refusal_reason(&error).into())).boxed(),
             }
         }))
     }
@@ -77,7 +105,7 @@ impl Xa {
     }
 
     fn with(mut self, run: Run) -> Self {
-        self.operation = Some(run);
+        self.operations.set_unnamed(run);
         self
     }
 
@@ -85,19 +113,19 @@ impl Xa {
     /// result. Later methods of the transaction see the changes of these queries; other transactions see them
     /// after the commit.
     ///
-    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the
-    /// enlistment to the request.
+    /// An error aborts the whole transaction. To refuse, return a [`Reason`] as the error, such as
+    /// [`Reason::refuse`]. [`JoinLayer`](unanimo_participant::JoinLayer) adds the enlistment to the request.
     ///
     /// ```no_run
     /// # use tonic::{Request, Response, Status};
-    /// # use unanimo_mariadb::{Sql, Xa, mysql_async::prelude::*};
+    /// # use unanimo_mariadb::{Reason, Sql, Xa, mysql_async::prelude::*};
     /// # use unanimo_participant::Enlistment;
     /// async fn take_seat(xa: &Xa, request: Request<String>) -> Result<Response<u32>, Status> {
     ///     let enlistment = Enlistment::of(&request)?.clone();
     ///     let traveller = request.into_inner();
     ///     let seat = xa.join(&enlistment, async move |mut sql: Sql| {
     ///         let free = "select seat from seats where traveller is null limit 1 for update skip locked";
-    ///         let seat: u32 = sql.query_first(free).await?.ok_or("the train is full")?;
+    ///         let seat: u32 = sql.query_first(free).await?.ok_or(Reason::from("the train is full"))?;
     ///         sql.exec_drop("update seats set traveller = ? where seat = ?", (traveller, seat)).await?;
     ///         Ok(seat)
     ///     });
@@ -127,25 +155,20 @@ impl Xa {
         // There is no result if another resource manager received the ticket, because the queries then never
         // ran.
         read.try_recv().map_err(|_| JoinError::Refused {
-            reason: "the enlistment belongs to a participant with another resource manager".into(),
+            reason: Reason::failed("the enlistment belongs to a participant with another resource manager"),
         })
     }
 
     async fn run(&self, transaction: TransactionId, operation: Bytes) -> Result<Preparation, ResourceError> {
-        let no = |reason: &str| {
-            Ok(Preparation::No {
-                reason: reason.to_owned(),
-            })
-        };
         if is_ticket(&operation) {
             return match self.handlers.take(&operation) {
-                Some(queries) => self.branches.run(transaction, queries).await,
-                None => no("the application call ended before its queries ran"),
+                Ok(queries) => self.branches.run(transaction, queries).await,
+                Err(ended) => Ok(ended.into()),
             };
         }
-        match &self.operation {
-            Some(run) => self.branches.run(transaction, |sql| run(sql, operation)).await,
-            None => no("this service accepts no one-shot operations: it only joins interactive transactions"),
+        match self.operations.route(operation) {
+            Ok((run, argument)) => self.branches.run(transaction, |sql| run(sql, argument)).await,
+            Err(reason) => Ok(reason.into()),
         }
     }
 }

@@ -3,14 +3,14 @@
 //! ```no_run
 //! use serde::Deserialize;
 //! use unanimo_participant::{Participant, ParticipantOptions};
-//! use unanimo_postgres_sqlx::{PgConnection, Postgres, Vote};
+//! use unanimo_postgres_sqlx::{Postgres, Vote};
 //!
 //! #[derive(Deserialize)]
 //! struct Order { id: i64, item: String }
 //!
 //! # async fn example(options: ParticipantOptions) -> Result<(), Box<dyn std::error::Error>> {
 //! let url = "postgres://orders@db.example/shop";
-//! let orders = Postgres::connect(url, &options).await?.operation(async |sql: &mut PgConnection, order: Order| {
+//! let orders = Postgres::connect(url, &options).await?.on("place", async |sql, order: Order| {
 //!     sqlx::query("insert into orders values ($1, $2)").bind(order.id).bind(order.item).execute(sql).await?;
 //!     Ok(Vote::Yes)
 //! });
@@ -29,7 +29,7 @@ mod version;
 
 pub use driver::Sqlx;
 pub use sqlx::PgConnection;
-pub use unanimo_postgres::{self, BoxError, ConnectError, PostgresOptions, Reservation, Vote};
+pub use unanimo_postgres::{self, BoxError, ConnectError, PostgresOptions, Reason, Reservation, Vote};
 
 /// The resource manager of a service that uses sqlx.
 pub type Postgres = unanimo_postgres::PostgresManager<Sqlx>;

@@ -71,7 +71,7 @@ async fn only_a_committed_operation_takes_effect() {
     // The adapter has to find the server's SQLSTATE in an error of this version of sqlx.
     let duplicate = vote(&postgres, 3, 11).await;
     assert!(
-        matches!(&duplicate, Preparation::No { reason } if reason.contains("23505")),
+        matches!(&duplicate, Preparation::NoWith(reason) if reason.contains("23505")),
         "{duplicate:?}"
     );
 

@@ -3,14 +3,14 @@
 //! ```no_run
 //! use serde::Deserialize;
 //! use unanimo_participant::{Participant, ParticipantOptions};
-//! use unanimo_postgres::{Postgres, Sql, Vote};
+//! use unanimo_postgres::{Postgres, Vote};
 //!
 //! #[derive(Deserialize)]
 //! struct Order { id: i64, item: String }
 //!
 //! # async fn example(options: ParticipantOptions) -> Result<(), Box<dyn std::error::Error>> {
 //! let url = "postgres://orders@db.example/shop";
-//! let orders = Postgres::connect(url, &options).await?.operation(async |sql: &mut Sql, order: Order| {
+//! let orders = Postgres::connect(url, &options).await?.on("place", async |sql, order: Order| {
 //!     sql.execute("insert into orders values ($1, $2)", &[&order.id, &order.item]).await?;
 //!     Ok(Vote::Yes)
 //! });
@@ -57,12 +57,13 @@ mod reservation_table;
 mod row_key;
 mod server;
 
-pub use branch::operation::Queries;
 pub use manager::{Postgres, PostgresManager};
 pub use options::PostgresOptions;
 pub use reservation::{Holds, Reservation, Reservations};
 pub use tokio_postgres;
-pub use unanimo_core::{HoldId, Vote};
+pub use unanimo_core::{HoldId, Output, Reason, Vote};
+#[doc(inline)]
+pub use unanimo_participant::database::queries::Queries;
 pub use unanimo_sql::postgres::connection_string::{Roots, Trust, UrlError, urls};
 pub use unanimo_sql::postgres::connector::ConnectError;
 pub use unanimo_sql::postgres::driver::{Cause, Driver};

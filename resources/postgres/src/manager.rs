@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
-use unanimo_core::Vote;
-use unanimo_participant::database::{Handlers, is_ticket};
+use unanimo_core::{Reason, Vote};
+use unanimo_participant::database::queries::{self, BoxedQueries, Queries, Run};
+use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Enlistment, JoinError, LockHolder, ParticipantOptions, Preparation,
     ResourceError, ResourceManager, TransactionId,
 };
-use unanimo_sql::pool_size;
 use unanimo_sql::postgres::connection_string::ConnectionString;
 use unanimo_sql::postgres::connector::ConnectError;
 use unanimo_sql::postgres::driver::{Driver, create_driver};
 use unanimo_sql::postgres::sql::TokioPostgres;
 use unanimo_sql::postgres::target::{Target, with_setup_timeout};
+use unanimo_sql::{BoxError, pool_size};
 
-use crate::branch::operation::{self, BoxedQueries, Queries, Run};
 use crate::checks::check::{check, check_pooler};
 use crate::checks::start::StartCheck;
 use crate::connections::pool::Pool;
@@ -39,7 +39,7 @@ const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 /// connections.
 pub struct PostgresManager<D: Driver> {
     database: Arc<Database<D>>,
-    operation: Run<D::Connection>,
+    operations: Operations<Run<D::Connection>>,
     handlers: Arc<Handlers<BoxedQueries<D::Connection>>>,
 }
 
@@ -50,7 +50,7 @@ impl<D: Driver> Clone for PostgresManager<D> {
     fn clone(&self) -> Self {
         Self {
             database: Arc::clone(&self.database),
-            operation: Arc::clone(&self.operation),
+            operations: self.operations.clone(),
             handlers: Arc::clone(&self.handlers),
         }
     }
@@ -119,27 +119,52 @@ impl<D: Driver> PostgresManager<D> {
         );
         Ok(Self {
             database: Database::open(&options, server, start, operations, checks_client),
-            operation: operation::refuse_all(),
+            operations: Operations::default(),
             handlers: Arc::default(),
         })
     }
 
-    /// Sets the function that executes an operation, which is JSON. Use an enum if there are several kinds of
-    /// operations.
+    /// Adds the function that executes the operation of this name, which an initiator calls with
+    /// `.call(participant, name, arguments)`. The arguments are JSON. If they have a field that `O` lacks, or
+    /// if no function has the name, this process does not understand the operation, and the leader asks the
+    /// service's other processes.
     ///
     /// The function runs in an SQL transaction. Its changes are committed if it votes Yes, and all other
-    /// participants do so as well. A Yes without changes counts as `ReadOnly`. An error is a No. A constraint
-    /// violation is a final No; after a lock conflict, the No's reason indicates that a retry may succeed.
+    /// participants do so as well. [`Vote::yes`] gives the initiator a result, and [`Vote::refuse`] a typed
+    /// refusal. An error is a No: a constraint violation is a refusal, a lock conflict is busy, and any other
+    /// error is a failure, after which the transaction may run again under its key.
+    ///
+    /// A plain Yes that has neither changed nor locked rows counts as `ReadOnly`.
     ///
     /// The function is cloned for each operation, with its captured values. If its process or its connection
-    /// fails, it may run again for the same transaction: only its SQL takes effect once.
+    /// fails, it may run again for the same transaction: only its SQL takes effect once, and the initiator
+    /// gets the result of that run.
+    ///
+    /// # Panics
+    ///
+    /// If the name already has a function.
+    #[must_use]
+    #[track_caller]
+    pub fn on<O, F>(mut self, name: &str, run: F) -> Self
+    where
+        O: DeserializeOwned,
+        // Lets the compiler infer the type of a closure's first parameter.
+        F: AsyncFnOnce(&mut D::Connection, O) -> Result<Vote, BoxError>,
+        F: for<'a> Queries<'a, D::Connection, (O,), Read = Vote> + Clone + Sync + 'static,
+    {
+        self.operations.add(name, queries::json(run));
+        self
+    }
+
+    /// Like [`on`](Self::on), without a name: the function gets the whole JSON of each operation that has no
+    /// registered name.
     #[must_use]
     pub fn operation<O, F>(mut self, run: F) -> Self
     where
         O: DeserializeOwned,
         F: for<'a> Queries<'a, D::Connection, (O,), Read = Vote> + Clone + Sync + 'static,
     {
-        self.operation = operation::json(run);
+        self.operations.set_unnamed(queries::json(run));
         self
     }
 
@@ -149,7 +174,7 @@ impl<D: Driver> PostgresManager<D> {
     where
         F: for<'a> Queries<'a, D::Connection, (Bytes,), Read = Vote> + Clone + Sync + 'static,
     {
-        self.operation = operation::bytes(run);
+        self.operations.set_unnamed(queries::bytes(run));
         self
     }
 
@@ -164,8 +189,9 @@ impl<D: Driver> PostgresManager<D> {
     /// result. Later methods of the transaction see the changes of these queries; other transactions see them
     /// after the commit.
     ///
-    /// An error aborts the whole transaction. [`JoinLayer`](unanimo_participant::JoinLayer) adds the
-    /// enlistment to the request. `docs/guides/interactive.md` has an example.
+    /// An error aborts the whole transaction. To refuse, return a [`Reason`] as the error, such as
+    /// [`Reason::refuse`]. [`JoinLayer`](unanimo_participant::JoinLayer) adds the enlistment to the request.
+    /// `docs/guides/interactive.md` has an example.
     ///
     /// # Errors
     ///
@@ -187,21 +213,24 @@ impl<D: Driver> PostgresManager<D> {
         enlistment.join(ticket.operation.clone()).await?;
         // The channel is empty if the join went to another resource manager, which cannot run these queries.
         read.try_recv().map_err(|_| JoinError::Refused {
-            reason: "the enlistment belongs to a participant with another resource manager".into(),
+            reason: Reason::failed("the enlistment belongs to a participant with another resource manager"),
         })
     }
 
     async fn run(&self, transaction: TransactionId, operation: Bytes) -> Result<Preparation, ResourceError> {
         if is_ticket(&operation) {
             return match self.handlers.take(&operation) {
-                Some(queries) => self.database.run(transaction, queries).await,
-                None => Ok(Preparation::No {
-                    reason: "the application call ended before its queries ran".to_owned(),
-                }),
+                Ok(queries) => self.database.run(transaction, queries).await,
+                Err(ended) => Ok(ended.into()),
             };
         }
+        // An operation that is not understood needs the branch's lock, too, because another process may
+        // understand it, and may have promised the branch.
         self.database
-            .run(transaction, |sql| (self.operation)(sql, operation))
+            .run(transaction, |sql| match self.operations.route(operation) {
+                Ok((run, argument)) => run(sql, argument),
+                Err(reason) => Box::pin(std::future::ready(Ok(reason.into()))),
+            })
             .await
     }
 }

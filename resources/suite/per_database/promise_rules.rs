@@ -22,13 +22,13 @@ fn options(shop: &Shop, name: &str) -> ParticipantOptions {
     options
 }
 
-fn new_transaction() -> TransactionId {
+pub(super) fn new_transaction() -> TransactionId {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     TransactionId::new(Timestamp::from_unix_ms(now.as_millis() as u64), 1)
 }
 
 /// Requests the vote as a leader does. A new leader has no operation.
-async fn request_vote(
+pub(super) async fn request_vote(
     participant: &Participant,
     options: &ParticipantOptions,
     transaction: TransactionId,

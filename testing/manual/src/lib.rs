@@ -57,6 +57,10 @@ mod reference_mariadb {}
 mod reference_messages {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/participant.md")]
+mod reference_participant {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/reservations.md")]
 mod reference_reservations {}
 

@@ -52,7 +52,7 @@ async fn test(world: &TestOutbox, manager: &impl ResourceManager) {
     world.commit("c3 d4").await;
     assert_eq!(broker.texts(2).await.len(), 2);
     let busy = manager.prepare(transaction(5), operation("a5")).await.unwrap();
-    let Preparation::No { reason } = busy else {
+    let Preparation::NoWith(reason) = busy else {
         panic!("{busy:?}");
     };
     assert!(reason.starts_with("busy:"), "{reason}");

@@ -14,16 +14,13 @@
 pub mod steps;
 
 use std::collections::BTreeSet;
-use std::error::Error;
 use std::time::Duration;
 
-use unanimo_core::{Hold, HoldId, Vote, holds_of};
+use unanimo_core::{Hold, HoldId, Reason, Vote, holds_of};
 
-use super::{HoldExpiry, HoldSearch};
+use super::{BoxError, HoldExpiry, HoldSearch};
 use crate::{Bytes, Preparation, ResourceError, TransactionId, refusal_reason};
 pub use steps::Steps;
-
-type BoxError = Box<dyn Error + Send + Sync>;
 
 /// How long a customer's call waits for a connection.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,9 +40,6 @@ pub trait ReservationStore: Clone + Send + Sync + 'static {
 
     /// The expiry of this process's holds.
     fn hold_expiry(&self) -> &HoldExpiry;
-
-    /// Whether a refusal with this reason may have committed changes, which a second attempt would repeat.
-    fn may_have_committed(reason: &str) -> bool;
 
     /// Runs [`steps::reserve`], and stores the reservation after a Yes.
     fn try_reserve(
@@ -135,16 +129,14 @@ pub async fn prepare<S: ReservationStore>(
     let request = Request::parse::<S>(&bytes);
     let vote = store.try_reserve(transaction, &bytes, &request).await?;
     // Expired holds can be the reason only if the operation needs new resources.
-    let (Preparation::No { reason }, Request::Operation(_)) = (&vote, &request) else {
+    let (Preparation::NoWith(reason), Request::Operation(_)) = (&vote, &request) else {
         return Ok(vote);
     };
     let Some(search) = make_room(store, reason).await else {
         return Ok(vote);
     };
     Ok(match store.try_reserve(transaction, &bytes, &request).await? {
-        Preparation::No { reason } => Preparation::No {
-            reason: search.refusal(reason),
-        },
+        Preparation::NoWith(reason) => search.refusal(reason).into(),
         reserved => reserved,
     })
 }
@@ -162,7 +154,7 @@ pub async fn hold<S: ReservationStore>(
 ) -> Result<Vote, ResourceError> {
     let operation = match S::read(&bytes) {
         Ok(operation) => operation,
-        Err(error) => return Ok(Vote::no(refusal_reason(&*error))),
+        Err(error) => return Ok(refusal_reason(&*error).into()),
     };
     let hold = NewHold {
         id,
@@ -177,7 +169,7 @@ pub async fn hold<S: ReservationStore>(
         return Ok(vote);
     };
     Ok(match admit_and_hold(store, &hold, &operation).await? {
-        Vote::No { reason } => Vote::no(search.refusal(reason.to_string())),
+        Vote::No { reason } => search.refusal(reason).into(),
         held => held,
     })
 }
@@ -218,10 +210,7 @@ pub async fn release_expired<S: ReservationStore>(store: S) -> Result<HoldSearch
 }
 
 /// Releases expired holds if they may have caused a refusal with this reason. None if the refusal stands.
-async fn make_room<S: ReservationStore>(store: &S, reason: &str) -> Option<HoldSearch> {
-    if S::may_have_committed(reason) {
-        return None;
-    }
+async fn make_room<S: ReservationStore>(store: &S, reason: &Reason) -> Option<HoldSearch> {
     store
         .hold_expiry()
         .make_room(reason, release_expired(store.clone()))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use unanimo_core::{BUSY, Hold, HoldId, Vote};
+use unanimo_core::{Hold, HoldId, Output, Vote};
 
 use super::{NewHold, ReleaseCause, Request, ReservationStore};
 use crate::{TransactionId, refusal_reason};
@@ -129,13 +129,13 @@ pub async fn reserve<O: Sync, T: Steps<O>>(
 ) -> Result<Vote, T::Failure> {
     let holds = match request {
         Request::Operation(operation) => return steps.reserve(operation).await,
-        Request::Malformed(error) => return Ok(Vote::no(refusal_reason(&**error))),
+        Request::Malformed(error) => return Ok(refusal_reason(&**error).into()),
         Request::Holds(holds) => holds,
     };
     for hold in holds {
         let found = steps.lock_hold(hold).await?;
         let vote = hold.vote(found.map(|found| found.state), transaction);
-        if vote != Vote::Yes {
+        if !vote.is_yes() {
             return Ok(vote);
         }
         steps.change_holds(HoldChange::Promise(hold, transaction)).await?;
@@ -192,9 +192,15 @@ pub async fn take_hold<O: Sync, T: Steps<O>>(
         Claim::New => steps.reserve(operation).await?,
         Claim::Renewed => Vote::Yes,
         Claim::OtherOperation => Vote::no(format!("the hold {id} is for another operation")),
-        Claim::Vanished => Vote::no(format!("{BUSY} the hold {id} has just ended")),
+        Claim::Vanished => Vote::busy(format!("the hold {id} has just ended")),
     };
-    if vote == Vote::Yes {
+    if let Some(Err(too_large)) = vote
+        .result()
+        .map(|result| Output::check_size(result.as_bytes().len()))
+    {
+        return Ok(too_large.into());
+    }
+    if vote.is_yes() {
         steps.commit_hold(hold, claim).await?;
     }
     Ok(vote)

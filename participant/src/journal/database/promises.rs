@@ -220,6 +220,13 @@ impl DatabaseJournal {
                 },
             });
         }
+        // The state machine checks the size, too, but it hears of this promise only when it is made.
+        if let Err(reason) = Output::check_size(result.as_ref().map_or(0, |result| result.as_bytes().len())) {
+            return Some(Resolution::NoWithLocks {
+                reason,
+                redo: work_redo,
+            });
+        }
         let hash = request.request_hash;
         let (prepared, identity) = (promise_of(&self.shared, result, request), self.shared.identity());
         let record = encode_shared_promise(transaction, &prepared, identity);
@@ -236,7 +243,7 @@ impl DatabaseJournal {
                 identity,
             })),
             Ok(Promise::ReadOnly) => Resolution::ReadOnly,
-            Ok(Promise::No { reason }) => no(reason.into()),
+            Ok(Promise::No { reason }) => no(reason),
             Ok(Promise::Elsewhere) => no(Reason::busy(
                 "another process of the participant is handling the transaction",
             )),

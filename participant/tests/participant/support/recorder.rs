@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use tokio::sync::watch;
 use unanimo_participant::{
-    BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
-    TransactionId,
+    BindingTable, Bytes, Durable, LockHolder, Output, Preparation, Reason, ResourceError, ResourceManager,
+    Settlement, TransactionId,
 };
 
 use super::transaction;
@@ -330,6 +330,11 @@ impl ResourceManager for Recorder {
             let (kind, rest) = text.split_once(' ').unwrap_or((&text, ""));
             let answer = match kind {
                 "yes" | "vote" => return Ok(Preparation::Yes { redo: operation }),
+                "result" => {
+                    let result = Output::new(rest.to_owned());
+                    return Ok(Preparation::yes(operation, Some(result)));
+                }
+                "refuse" => Reason::refuse([rest]).into(),
                 "large" => {
                     let redo = Bytes::from(vec![7; rest.parse().unwrap()]);
                     state.holds.insert(transaction, redo.clone());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mysql_async::prelude::{FromRow, FromValue};
 use mysql_async::{Params, Row};
 use tokio::time::{Instant, timeout, timeout_at};
-use unanimo_core::BUSY;
+use unanimo_core::Reason;
 use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
@@ -313,7 +313,7 @@ impl Database {
         let reason = failure.into_reason()?;
         self.roll_back(session, roll_back).await?;
         call.finish(None);
-        Ok(Preparation::No { reason })
+        Ok(reason.into())
     }
 
     /// Rolls back with these statements. If they fail, kills the connection, so that the server rolls back.
@@ -425,7 +425,7 @@ impl Database {
         self.roll_back(session, ROLLBACK).await?;
         match probed {
             Ok(()) => Ok(false),
-            Err(Failure::Busy(_)) => Ok(true),
+            Err(failure) if failure.is_busy() => Ok(true),
             Err(failure) => Err(failure.into()),
         }
     }
@@ -528,8 +528,6 @@ impl Database {
     }
 
     pub(crate) fn exhausted(&self) -> Preparation {
-        Preparation::No {
-            reason: format!("{BUSY} all database connections are in use"),
-        }
+        Reason::busy("all database connections are in use").into()
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep, timeout_at};
-use unanimo_core::{BUSY, Vote};
+use unanimo_core::{Reason, Vote};
 use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
 use unanimo_sql::BoxError;
 use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
@@ -79,33 +79,33 @@ impl XaBranches {
                 return Ok(Preparation::ReadOnly);
             }
             // The branch cannot commit, and would keep its locks until the next operation or the vote.
-            Ok(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly) if session.may_be_running() => Failure::Busy(
-                "the operation cancelled a statement in flight, or lost its connection".to_owned(),
-            ),
-            Ok(Vote::Yes | Vote::YesWith(_)) => {
+            Ok(Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly) if session.may_be_running() => {
+                Reason::busy("the operation cancelled a statement in flight, or lost its connection").into()
+            }
+            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) => {
                 call.finish(Some(Branch::Open(session)));
                 let redo = Redo::Prepared(self.database.names().incarnation).to_bytes();
-                return Ok(Preparation::Yes { redo });
+                return Ok(Preparation::yes(redo, yes.result().cloned()));
             }
             // Does not roll back, because earlier operations of the branch may have made changes.
             Ok(Vote::ReadOnly) => {
                 call.finish(Some(Branch::Open(session)));
                 return Ok(Preparation::ReadOnly);
             }
-            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
+            Ok(Vote::No { reason }) => reason.into(),
             Err(failure) => failure,
         };
         let reason = refused.into_reason()?;
         self.roll_back_open(transaction, session).await?;
         call.finish(None);
-        Ok(Preparation::No { reason })
+        Ok(reason.into())
     }
 
     /// Prepares the branch, which then survives any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(session) = self.database.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} the branch has no open SQL transaction");
-            return Ok(Preparation::No { reason });
+            let reason = Reason::busy("the branch has no open SQL transaction");
+            return Ok(reason.into());
         };
         let call = self
             .database
@@ -118,7 +118,7 @@ impl XaBranches {
             let reason = failure.into_reason()?;
             self.roll_back_open(transaction, session).await?;
             call.finish(None);
-            return Ok(Preparation::No { reason });
+            return Ok(reason.into());
         }
         match self.database.names().flavor {
             Flavor::MariaDb => {
@@ -265,7 +265,7 @@ impl XaBranches {
             let mark = table::lock_mark(self.database.names(), transaction);
             let is_locked = match with_timeout(session.rows::<u8>(&mark)).await? {
                 Ok(_) => false,
-                Err(Failure::Busy(_)) => true,
+                Err(failure) if failure.is_busy() => true,
                 Err(failure) => return Err(failure.into()),
             };
             session.end();

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mysql_async::{DriverError, IoError, ServerError};
 use tokio::time::timeout;
-use unanimo_core::{BUSY, causes};
-use unanimo_participant::database::log_sql_fault;
+use unanimo_core::{Cause, Reason, causes};
+use unanimo_participant::database::{find_reason, log_sql_fault};
 use unanimo_participant::shared_journal::UNREGISTERED;
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::BoxError;
@@ -36,7 +36,7 @@ const NO_SAVEPOINT: u16 = 1305;
 /// disk space.
 const EXHAUSTED: [u16; 10] = [1040, 1203, 1226, 1461, 1637, 1037, 1038, 1041, 1021, 1114];
 
-pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as \
+const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as \
                                 CREATE TABLE), or continued after a deadlock";
 
 const LEAKED: &str = "the operation has kept its SQL transaction after it returned";
@@ -44,10 +44,12 @@ const LEAKED: &str = "the operation has kept its SQL transaction after it return
 /// Why an operation or a statement failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// A final refusal, with the reason for the initiator.
-    Refused(String),
-    /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
-    Busy(String),
+    /// The branch votes No.
+    No {
+        reason: Reason,
+        /// The code of the server's error, if that is the cause.
+        code: Option<u16>,
+    },
     /// A statement of the shared journal has found that this process is not alive in a confirmed generation,
     /// or that the transaction is closed.
     Fenced,
@@ -68,14 +70,21 @@ impl Failure {
     /// causes.
     pub(crate) fn of_operation(error: BoxError) -> Self {
         let found = causes(&*error).find_map(|cause| Some((classify(cause)?, cause)));
-        match found {
+        let code = found
+            .as_ref()
+            .and_then(|(_, cause)| cause.downcast_ref::<ServerError>())
+            .map(|error| error.code);
+        let reason = match found {
             // The driver reports this as a broken connection, but a retry would fail in the same way.
-            Some((_, cause)) if exceeds_packet_limit(cause) => Self::Refused(PACKET_LIMIT.to_owned()),
-            Some((ErrorClass::Unavailable, _)) => Self::Unavailable(error),
-            Some((ErrorClass::Busy, cause)) => Self::Busy(text(cause)),
-            Some((ErrorClass::Refused, cause)) => Self::Refused(text(cause)),
-            None => Self::Refused(redacted_chain(&*error)),
-        }
+            Some((_, cause)) if exceeds_packet_limit(cause) => Reason::failed(PACKET_LIMIT),
+            Some((ErrorClass::Unavailable, _)) => return Self::Unavailable(error),
+            Some((ErrorClass::Busy, cause)) => Reason::busy(text(cause)),
+            Some((ErrorClass::Violation, cause)) => Reason::new(Cause::Refused, text(cause)),
+            Some((ErrorClass::Raised, cause)) => text(cause).into(),
+            Some((ErrorClass::Failed, cause)) => Reason::failed(text(cause)),
+            None => find_reason(&*error).unwrap_or_else(|| Reason::failed(redacted_chain(&*error))),
+        };
+        Self::No { reason, code }
     }
 
     /// Converts an error of this library's own statements, such as those that set and release the guard
@@ -98,30 +107,41 @@ impl Failure {
         }
     }
 
-    /// Whether the server answered with this code, which [`text`] appends to the reason.
+    /// Whether the server answered with this code.
     pub(crate) fn has_code(&self, code: u16) -> bool {
-        matches!(self, Self::Refused(reason) | Self::Busy(reason) if reason.ends_with(&format!("({code})")))
+        matches!(self, Self::No { code: Some(own), .. } if *own == code)
+    }
+
+    /// Whether a retry may succeed: another transaction has a lock, or the server lacks a resource.
+    pub(crate) fn is_busy(&self) -> bool {
+        matches!(self, Self::No { reason, .. } if reason.cause() == Cause::Busy)
     }
 
     /// The reason of a No. Returns an error if the server may still have locks or changes of the branch.
-    pub(crate) fn into_reason(self) -> Result<String, ResourceError> {
+    pub(crate) fn into_reason(self) -> Result<Reason, ResourceError> {
         match self {
-            Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
-            Self::Busy(reason) => Ok(format!("{BUSY} {reason}")),
-            Self::Fenced => Ok(format!("{BUSY} {UNREGISTERED}")),
-            Self::Ended | Self::UnknownBranch => {
-                Ok(format!("{ENDED}; its committed changes are not rolled back"))
-            }
-            Self::Leaked => Ok(LEAKED.to_owned()),
+            Self::No { reason, .. } => Ok(reason),
+            Self::Lost(text) => Ok(Reason::failed(text)),
+            Self::Fenced => Ok(Reason::busy(UNREGISTERED)),
+            Self::Ended | Self::UnknownBranch => Ok(Reason::failed(format!(
+                "{ENDED}; its committed changes are not rolled back"
+            ))),
+            Self::Leaked => Ok(Reason::failed(LEAKED)),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }
+    }
+}
+
+impl From<Reason> for Failure {
+    fn from(reason: Reason) -> Self {
+        Self::No { reason, code: None }
     }
 }
 
 impl From<Failure> for ResourceError {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Refused(reason) | Failure::Busy(reason) => Self::unavailable(reason),
+            Failure::No { reason, .. } => Self::unavailable(reason),
             Failure::Fenced => Self::unavailable(UNREGISTERED),
             Failure::Leaked => Self::unavailable(LEAKED),
             Failure::Lost(reason) => Self::promise_lost(reason),
@@ -133,7 +153,12 @@ impl From<Failure> for ResourceError {
 }
 
 enum ErrorClass {
-    Refused,
+    /// The data violates a constraint, which is a rule of the service.
+    Violation,
+    /// `SIGNAL SQLSTATE '45000'`, which is how a trigger or a procedure says `Vote::no`.
+    Raised,
+    /// A defect, such as a missing column.
+    Failed,
     Busy,
     Unavailable,
 }
@@ -155,14 +180,20 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             1412 | 1615 => ErrorClass::Busy,
             code if EXHAUSTED.contains(&code) => ErrorClass::Busy,
             // A forbidden file has the same code as a read-only server.
-            1290 if error.message.contains("--secure-file-priv") => ErrorClass::Refused,
+            1290 if error.message.contains("--secure-file-priv") => ErrorClass::Failed,
             // The server is shutting down, has killed the connection, is read-only, or is partitioned from
             // its Galera cluster, or the result of a commit is unknown.
             1053 | 1927 | 1290 | 1836 | 1047 | 1180 => ErrorClass::Unavailable,
             // MySQL is in offline mode, its replication has failed a commit, or it has closed the idle
             // connection.
             3032 | 3100 | 4031 => ErrorClass::Unavailable,
-            _ => ErrorClass::Refused,
+            // An ambiguous column has the `SQLSTATE` of a violated constraint.
+            1052 => ErrorClass::Failed,
+            // The check option of a view, and MySQL's check constraints, lack it.
+            1369 | 3819 => ErrorClass::Violation,
+            _ if error.state.starts_with("23") => ErrorClass::Violation,
+            _ if error.state == "45000" => ErrorClass::Raised,
+            _ => ErrorClass::Failed,
         });
     }
     // Other errors of the driver come from the service's code, such as a value that cannot be converted.
@@ -240,6 +271,6 @@ mod tests {
             message: "Can't create more than max_prepared_stmt_count statements".to_owned(),
             state: "42000".to_owned(),
         });
-        assert!(matches!(Failure::of_operation(error.into()), Failure::Busy(_)));
+        assert!(Failure::of_operation(error.into()).is_busy());
     }
 }

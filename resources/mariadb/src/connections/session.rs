@@ -92,7 +92,7 @@ impl Session {
     /// own `BEGIN` and `COMMIT` does. The refusal would report a clean abort, or invite a retry that repeats
     /// the committed changes.
     pub(crate) async fn check_refusal(&self, failure: Failure) -> Failure {
-        if !matches!(failure, Failure::Refused(_) | Failure::Busy(_)) {
+        if !matches!(failure, Failure::No { .. }) {
             return failure;
         }
         let has_ended = match MAY_ROLL_BACK.iter().any(|code| failure.has_code(*code)) {

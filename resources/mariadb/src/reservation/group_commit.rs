@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use mysql_async::Params;
 use tokio::time::Instant;
+use unanimo_core::Reason;
 use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::{ParticipantId, ResourceError, TransactionId};
 
@@ -137,9 +138,7 @@ impl<R: Reservation> Reservations<R> {
     /// Runs the confirms in arrival order. Removes those that have not begun within [`MAX_DURATION`].
     async fn apply_batch(&self, session: &Session, batch: &mut Vec<LockedConfirm>) -> Result<(), Failure> {
         if batch.is_empty() {
-            return Err(Failure::Busy(
-                "no reservation is available to the batch".to_owned(),
-            ));
+            return Err(Reason::busy("no reservation is available to the batch").into());
         }
         let statements = &self.decisions.group_commit.statements;
         session.change(&statements.set_intents, keys(batch)).await?;
@@ -155,7 +154,7 @@ impl<R: Reservation> Reservations<R> {
             // Catches a panic, because the participant would attribute it to the transaction of the batch's
             // leader.
             let applied = AssertUnwindSafe(applied).catch_unwind().await;
-            applied.map_err(|_| Failure::Refused("a confirm panicked".to_owned()))??;
+            applied.map_err(|_| Reason::failed("a confirm panicked"))??;
         }
         // If one confirm has cancelled a statement, the later ones have read the wrong replies, and may have
         // missed an error.

@@ -17,13 +17,13 @@ use crate::connections::failure::{unavailable, with_timeout};
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use unanimo_mariadb::{BoxError, Holds, HoldId, Reservation, Vote};
+/// use unanimo_mariadb::{BoxError, Holds, HoldId, Reservation};
 ///
 /// /// Puts a lamp into a cart. Its customer has a quarter of an hour to order it.
 /// async fn take_lamp<R: Reservation>(holds: &Holds<R>, cart: u64) -> Result<bool, BoxError> {
 ///     let hold = HoldId::new(&format!("cart-{cart}.lamp"))?;
 ///     let vote = holds.hold(&hold, r#"{"item": "lamp"}"#, Duration::from_secs(15 * 60)).await?;
-///     Ok(vote == Vote::Yes)
+///     Ok(vote.is_yes())
 /// }
 /// ```
 ///
@@ -47,6 +47,9 @@ impl<R: Reservation> Holds<R> {
     /// resources. A No creates no hold.
     ///
     /// The operation has the same format as in a transaction. Idempotent: a retry only renews the hold.
+    ///
+    /// The call that creates the hold returns the vote of `reserve`, with its result. A renewal returns a
+    /// plain Yes, so check for success with [`Vote::is_yes`].
     ///
     /// # Errors
     ///

@@ -9,10 +9,10 @@ use mysql_async::{Params, Row};
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::participant::{JournalReading, JournalVerdict, PromiseRecord, Watermark};
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{BUSY, Generation, Position, RequestHash};
+use unanimo_core::{Cause, Generation, Position, Reason, RequestHash};
 use unanimo_participant::database::admit_heartbeat;
 use unanimo_participant::shared_journal::{
-    CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
+    JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
 };
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::RELEASE_GUARD;
@@ -254,7 +254,7 @@ impl ReservationJournal {
     ) -> Result<Promise, ResourceError> {
         let no = |reason| Ok(Promise::No { reason });
         let Some((session, operation)) = self.database.branches().take_held(transaction) else {
-            return no(format!("{BUSY} the branch has no open SQL transaction"));
+            return no(Reason::busy("the branch has no open SQL transaction"));
         };
         let call = self
             .database
@@ -264,7 +264,7 @@ impl ReservationJournal {
         let Some(liveness) = self.database.journal().confirmed() else {
             self.database.roll_back(session, &rollback).await?;
             call.finish(None);
-            return no(format!("{BUSY} {UNREGISTERED}"));
+            return no(Reason::busy(UNREGISTERED));
         };
         let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
         let values =
@@ -295,8 +295,8 @@ impl ReservationJournal {
         }
         match entry.promise {
             Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
-            Some(PromiseState::Cancelled) => no("the transaction is aborted".to_owned()),
-            None if entry.watermark.closes(transaction) => no(CLOSED.to_owned()),
+            Some(PromiseState::Cancelled) => no(Reason::new(Cause::Ended, "the transaction is aborted")),
+            None if entry.watermark.closes(transaction) => no(Reason::closed()),
             None => no(reason),
         }
     }

@@ -1,6 +1,6 @@
 //! The statements of MariaDB and MySQL for the steps of reservations and holds.
 
-use unanimo_core::{Hold, HoldId, Vote};
+use unanimo_core::{Hold, HoldId, Reason, Vote};
 use unanimo_participant::TransactionId;
 use unanimo_participant::database::reservations::steps::{
     Claim, End, HoldChange, Release, StoredFault, StoredHold,
@@ -44,7 +44,7 @@ impl<R> Reservations<R> {
 impl From<StoredFault> for Failure {
     fn from(fault: StoredFault) -> Self {
         match fault {
-            StoredFault::Unreadable(reason) => Self::Refused(reason),
+            StoredFault::Unreadable(reason) => Reason::failed(reason).into(),
             StoredFault::Lost(reason) => Self::Lost(reason),
         }
     }
@@ -57,7 +57,7 @@ impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
         let service = self.service;
         let method = |mut sql| async move { service.reserve(&mut sql, operation).await };
         let refusal = match self.session.lend(self.transaction, method).await {
-            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
+            Ok(Vote::No { reason }) => reason.into(),
             Ok(vote) => return Ok(vote),
             Err(failure) => failure,
         };

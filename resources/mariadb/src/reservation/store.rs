@@ -9,7 +9,7 @@ use unanimo_sql::BoxError;
 
 use super::cancelled_call::kill_if_cancelled;
 use super::{Reservation, Reservations, report_if_ended};
-use crate::connections::failure::{ENDED, Failure};
+use crate::connections::failure::Failure;
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::hold_table;
 
@@ -28,10 +28,6 @@ impl<R: Reservation> ReservationStore for Reservations<R> {
         self.database.hold_expiry()
     }
 
-    fn may_have_committed(reason: &str) -> bool {
-        reason.starts_with(ENDED)
-    }
-
     async fn try_reserve(
         &self,
         transaction: TransactionId,
@@ -48,9 +44,9 @@ impl<R: Reservation> ReservationStore for Reservations<R> {
         let voted =
             kill_if_cancelled(database, &session, steps::take_hold(&mut own, hold, operation)).await?;
         let vote = match voted {
-            Ok(Vote::Yes) => {
+            Ok(held) if held.is_yes() => {
                 session.end();
-                return Ok(Vote::Yes);
+                return Ok(held);
             }
             Ok(refused) => refused,
             Err(Failure::Unavailable(error)) if session.may_be_running() => {
@@ -60,7 +56,7 @@ impl<R: Reservation> ReservationStore for Reservations<R> {
             }
             Err(failure) => {
                 report_if_ended(database.names(), hold.id.placeholder_transaction(), &failure);
-                Vote::no(failure.into_reason()?)
+                failure.into_reason()?.into()
             }
         };
         database.roll_back(session, ROLLBACK).await?;

@@ -72,7 +72,7 @@ async fn an_xa_operation_that_abandons_a_statement_is_refused_before_the_vote() 
     let (manager, script) = (world.xa().await, Script::new(&[UPDATE, CANCEL]));
     let result = manager.prepare(transaction(1), script.bytes()).await.unwrap();
     assert!(
-        matches!(&result, Preparation::No { reason } if reason.contains("cancelled a statement")),
+        matches!(&result, Preparation::NoWith(reason) if reason.contains("cancelled a statement")),
         "{result:?}"
     );
     world.run("select * from stock for update nowait").await;

@@ -75,8 +75,8 @@ async fn an_error_quotes_no_data_of_a_row() {
         )
         .await;
         for error in [
-            no(&reserving, 9, script.bytes()).await,
-            no(&xa, 9, script.bytes()).await,
+            no(&reserving, 9, script.bytes()).await.to_string(),
+            no(&xa, 9, script.bytes()).await.to_string(),
             unanimo_core::error_chain(&reserving.commit(transaction(number), redo).await.unwrap_err()),
         ] {
             assert!(error.contains(name) && !error.contains(SECRET), "{error}");

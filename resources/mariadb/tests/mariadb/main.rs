@@ -6,6 +6,7 @@
 // The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort
 // first.
 mod all_rules;
+mod answering;
 mod bindings;
 mod client_certificates;
 mod cluster;

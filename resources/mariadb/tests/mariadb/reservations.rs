@@ -290,14 +290,14 @@ async fn a_second_operation_is_refused_with_a_hint_to_use_xa() {
     let manager = world.reserving().await;
     let redo = yes(&manager, 1, take_lamp()).await;
     let extended = manager.extend(transaction(1), redo, take_lamp()).await.unwrap();
-    assert!(matches!(extended, Preparation::No { reason } if reason.contains("MariaDb::xa")));
+    assert!(matches!(extended, Preparation::NoWith(reason) if reason.contains("MariaDb::xa")));
 }
 
 #[tokio::test]
 async fn with_a_data_folder_a_malformed_operation_needs_no_connection() {
     let manager = World::new("malformed").await.reserving().await;
     let vote = manager.prepare(transaction(1), "{".into()).now_or_never();
-    assert!(matches!(vote, Some(Ok(Preparation::No { .. }))), "{vote:?}");
+    assert!(matches!(vote, Some(Ok(Preparation::NoWith(_)))), "{vote:?}");
 }
 
 /// The server stores such an operation outside of its row.

@@ -532,7 +532,7 @@ async fn a_no_after_a_cancelled_statement_keeps_its_reason() {
     let script = Script::new(&["do 1", CANCEL, EXPECT_ONE_ROW]).bytes();
     let voted = process.manager.prepare(transaction(1), script).await.unwrap();
     assert!(
-        matches!(&voted, Preparation::No { reason } if reason == "no row has changed"),
+        matches!(&voted, Preparation::NoWith(reason) if *reason == "no row has changed"),
         "{voted:?}"
     );
     process.hold(2).await;

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use mysql_async::Conn;
 use mysql_async::prelude::{FromRow, Queryable as _};
 use serde::{Deserialize, Serialize};
-use unanimo_core::{Timestamp, TransactionId};
+use unanimo_core::{Reason, Timestamp, TransactionId};
 use unanimo_harness::{Flavor, MariaDbServer, fresh_folder};
 use unanimo_mariadb::{
     BoxError, ConnectError, ConnectionError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote,
@@ -341,7 +341,9 @@ pub(crate) fn take_lamp() -> Bytes {
 /// The vote of the resource manager.
 pub(crate) async fn vote(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Preparation {
     match manager.prepare(transaction(number), operation).await.unwrap() {
-        Preparation::Yes { redo } => manager.vote(transaction(number), redo).await.unwrap(),
+        Preparation::Yes { redo } | Preparation::YesWith { redo, .. } => {
+            manager.vote(transaction(number), redo).await.unwrap()
+        }
         refused => refused,
     }
 }
@@ -355,9 +357,9 @@ pub(crate) async fn yes(manager: &impl ResourceManager, number: u64, operation: 
 }
 
 /// Expects a No vote, and returns its reason.
-pub(crate) async fn no(manager: &impl ResourceManager, number: u64, operation: Bytes) -> String {
+pub(crate) async fn no(manager: &impl ResourceManager, number: u64, operation: Bytes) -> Reason {
     match vote(manager, number, operation).await {
-        Preparation::No { reason } => reason,
+        Preparation::NoWith(reason) => reason,
         other => panic!("{other:?}"),
     }
 }

@@ -216,7 +216,7 @@ fn check(votes: &[Preparation; 2], ignores_errors: bool) {
     };
     let refused = votes
         .iter()
-        .filter(|vote| matches!(vote, Preparation::No { reason } if reason.contains(expected)));
+        .filter(|vote| matches!(vote, Preparation::NoWith(reason) if reason.contains(expected)));
     let promised = votes
         .iter()
         .filter(|vote| matches!(vote, Preparation::Yes { .. }));
@@ -251,7 +251,7 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     for vote in [reserved, prepared] {
         let is_retryable_conflict = |reason: &str| reason.starts_with("busy:") && reason.contains("1020");
         assert!(
-            matches!(&vote, Preparation::No { reason } if is_retryable_conflict(reason)),
+            matches!(&vote, Preparation::NoWith(reason) if is_retryable_conflict(reason)),
             "{vote:?}"
         );
     }

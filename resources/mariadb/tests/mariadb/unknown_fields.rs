@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::Value;
 use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
-use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Cause, ResourceError, ResourceManager as _};
 
 use crate::suite::holds::{HOUR, id, order};
 use crate::support::{
@@ -44,7 +44,7 @@ impl Reservation for ScriptsWithFees {
 }
 
 #[tokio::test]
-async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
+async fn an_operation_with_an_unknown_field_is_not_understood() {
     let world = World::new("unknown_field").await;
     let prepared = no(&world.xa().await, 1, with_fee(&take_lamp())).await;
     let manager = world.reserving().await;
@@ -54,9 +54,9 @@ async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
     let Vote::No { reason: held } = held.unwrap() else {
         panic!("the hold is taken");
     };
-    for reason in [prepared, reserved, held.to_string()] {
+    for reason in [prepared, reserved, held] {
         assert!(
-            reason.starts_with("busy:") && reason.contains("\"fee\""),
+            reason.cause() == Cause::NotUnderstood && reason.contains("\"fee\""),
             "{reason}"
         );
     }

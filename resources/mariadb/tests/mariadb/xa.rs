@@ -245,7 +245,7 @@ async fn the_wait_for_a_connection_ends_at_the_operations_deadline() {
     let ended = tokio::time::timeout(Duration::from_secs(1), second).await;
     let refused = ended.expect("the deadline has passed").unwrap();
     assert!(
-        matches!(&refused, Preparation::No { reason } if reason.contains("connections are in use")),
+        matches!(&refused, Preparation::NoWith(reason) if reason.contains("connections are in use")),
         "{refused:?}"
     );
 }

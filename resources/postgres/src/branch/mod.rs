@@ -10,7 +10,6 @@ pub(crate) mod begin;
 pub(crate) mod branches;
 pub(crate) mod commit_guard;
 pub(crate) mod lock_holders;
-pub(crate) mod operation;
 pub(crate) mod refusal;
 pub(crate) mod reset;
 pub(crate) mod session;

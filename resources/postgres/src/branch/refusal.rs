@@ -1,7 +1,7 @@
 //! Ends the SQL transaction of a branch that votes No or `ReadOnly`.
 
 use tokio::time::timeout;
-use unanimo_core::BUSY;
+use unanimo_core::Reason;
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Preparation, ResourceError};
 use unanimo_sql::postgres::driver::Driver;
@@ -11,18 +11,18 @@ use super::session::Session;
 use crate::connections::failure::Failure;
 use crate::server::{Server, TIMEOUT};
 
-/// Rolls back a refused branch, and returns its No vote. After an error the participant has to abort the
-/// branch.
+/// Rolls back a refused branch, and returns the reason of its No. After an error the participant has to abort
+/// the branch.
 pub(crate) async fn refuse<D: Driver>(
     server: &Server,
     refused: Failure,
     session: Session<D>,
     call: Call<'_, D>,
-) -> Result<Preparation, ResourceError> {
+) -> Result<Reason, ResourceError> {
     let reason = refused.into_reason()?;
     session.rollback_or_kill(server).await?;
     call.finish(None);
-    Ok(no(reason))
+    Ok(reason)
 }
 
 /// Rolls back a refused promise, like [`refuse`].
@@ -32,17 +32,15 @@ pub(crate) async fn refuse_promise<D: Driver>(
     session: Session<D>,
     call: Call<'_, D>,
 ) -> Result<Promise, ResourceError> {
-    match refuse(server, refused, session, call).await? {
-        Preparation::No { reason } => Ok(Promise::No { reason }),
-        other => unreachable!("expected a No vote for a refused branch, got {other:?}"),
-    }
+    let reason = refuse(server, refused, session, call).await?;
+    Ok(Promise::No { reason })
 }
 
 /// Rolls back a branch whose promise record was not written, and closes its connection. The write may have
 /// failed because the server is at its connection limit, and idle connections in the operation pool would
 /// keep the server at that limit forever.
 pub(crate) async fn refuse_unrecorded<D: Driver>(
-    reason: String,
+    reason: Reason,
     mut session: Session<D>,
     call: Call<'_, D>,
 ) -> Result<Promise, ResourceError> {
@@ -60,11 +58,12 @@ pub(crate) async fn end_reading<D: Driver>(
     ended.map_err(ResourceError::unavailable)
 }
 
-pub(crate) fn no(reason: String) -> Preparation {
-    Preparation::No { reason }
+/// The reason of a No for a branch whose SQL transaction is gone when it has to vote.
+pub(crate) fn not_open() -> Reason {
+    Reason::busy("the branch has no open SQL transaction")
 }
 
 /// The vote of a branch that has got no connection.
 pub(crate) fn pool_exhausted() -> Preparation {
-    no(format!("{BUSY} all database connections are in use"))
+    Reason::busy("all database connections are in use").into()
 }

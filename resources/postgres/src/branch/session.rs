@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use unanimo_core::{BUSY, RequestHash, causes};
+use unanimo_core::{Reason, RequestHash, causes};
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::BoxError;
 use unanimo_sql::postgres::driver::{Cause, Driver};
@@ -13,15 +13,13 @@ use unanimo_sql::postgres::quoting::literal;
 
 use super::reset::Reset;
 use super::{commit_guard, standby_barrier};
-use crate::connections::failure::{Failure, is_stale, is_type_mismatch, log_if_fault};
+use crate::connections::failure::{ENDED, Failure, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
 use crate::connections::statements::Echo;
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names};
 use crate::server::{Server, TIMEOUT};
 
-pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK), made it read-only, or changed \
-                                application_name";
 const ISOLATION_LEVEL: &str = "an operation cannot choose its isolation level, because the library's statements precede it: set \
                                default_transaction_isolation for the database user, or in the connection string's options";
 const SWALLOWED: &str = "a statement of the operation failed, but the operation voted Yes; to continue after an error use a savepoint";
@@ -34,9 +32,9 @@ const FOREIGN: &str =
 const FIND_FOREIGN_WRITE: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true";
 
-/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, or it may have a notification,
-/// which the server then refuses. The server reveals a pending notification in no other way, and preparing
-/// every reader would cost it two forced writes.
+/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, as after any change or row lock, or
+/// it may have a notification, which the server then refuses. The server reveals a pending notification in no
+/// other way, and preparing every reader would cost it two forced writes.
 const MAY_HAVE_EFFECTS: &str = "pg_current_xact_id_if_assigned() is not null \
      or exists (select from pg_prepared_statements where statement ~* '[[:<:]](pg_)?notify[[:>:]]')";
 
@@ -59,6 +57,8 @@ pub(crate) struct Session<D: Driver> {
     is_stale: bool,
     /// Whether a `COMMIT` or `PREPARE TRANSACTION` may have reached the server.
     has_sent_commit: bool,
+    /// Whether an operation has given a result.
+    has_result: bool,
     pub(crate) reset: Reset,
 }
 
@@ -92,6 +92,7 @@ impl<D: Driver> Session<D> {
             application,
             is_stale: false,
             has_sent_commit: false,
+            has_result: false,
             reset,
         }
     }
@@ -107,14 +108,21 @@ impl<D: Driver> Session<D> {
         self.has_sent_commit = true;
     }
 
+    /// Makes the transaction prepare even if it has only read, because only a promise records a result.
+    pub(crate) fn note_result(&mut self) {
+        self.has_result = true;
+    }
+
     /// Fails if an earlier operation has ended the SQL transaction, because the next one would run in
     /// autocommit mode.
     pub(crate) async fn check_open(&mut self) -> Result<(), BoxError> {
         match D::run(self.connection(), &format!("show {SETTING}")).await {
             Ok(columns) if columns == [self.transaction.to_string()] => Ok(()),
-            Ok(_) => Err(ENDED.into()),
+            Ok(_) => Err(Reason::failed(ENDED).into()),
             // A pooler has switched to a session that has never had the setting.
-            Err(error) if has_state::<D>(&error, &SqlState::UNDEFINED_OBJECT) => Err(ENDED.into()),
+            Err(error) if has_state::<D>(&error, &SqlState::UNDEFINED_OBJECT) => {
+                Err(Reason::failed(ENDED).into())
+            }
             // The next operation may roll back to a savepoint.
             Err(error) if has_failed::<D>(&error) => Ok(()),
             Err(error) => Err(error),
@@ -129,24 +137,24 @@ impl<D: Driver> Session<D> {
             false => error,
         };
         if commit_guard::has_refused(&error) {
-            return Failure::Refused(commit_guard::REFUSED.to_owned());
+            return Failure::defect(commit_guard::REFUSED);
         }
         if self.has_written_outside(&error) {
-            return Failure::Refused(ENDED.to_owned());
+            return Failure::Ended;
         }
         if matches!(causes(&*error).find_map(D::cause), Some(Cause::Server { code, message, .. })
             if code == SqlState::ACTIVE_SQL_TRANSACTION.code() && message.contains("ISOLATION LEVEL"))
         {
-            return Failure::Refused(ISOLATION_LEVEL.to_owned());
+            return Failure::defect(ISOLATION_LEVEL);
         }
         self.log_if_fault(&error);
         self.is_stale |= is_stale::<D>(&*error);
         let may_be_outdated = !self.lease.is_pooled && is_type_mismatch::<D>(&*error);
         match Failure::of::<D>(error) {
-            Failure::Refused(reason) if may_be_outdated => {
+            Failure::No(reason) if may_be_outdated => {
                 let is_new_mismatch = self.lease.caches.note_mismatch(&reason);
-                Failure::Refused(match is_new_mismatch && !self.lease.is_new {
-                    true => format!("{BUSY} {reason}"),
+                Failure::No(match is_new_mismatch && !self.lease.is_new {
+                    true => Reason::busy(reason),
                     false => reason,
                 })
             }
@@ -169,40 +177,41 @@ impl<D: Driver> Session<D> {
     pub(crate) fn explain(&self, error: BoxError, explain: fn(BoxError) -> Failure) -> Failure {
         self.log_if_fault(&error);
         match self.has_written_outside(&error) || commit_guard::has_refused(&error) {
-            true => Failure::Refused(ENDED.to_owned()),
+            true => Failure::Ended,
             false => explain(error),
         }
     }
 
     /// Writes the mark and prepares the transaction. After an error the caller has to roll back.
     pub(crate) async fn promise(&mut self, server: &Server) -> Result<PromiseResult, Failure> {
-        if !self.has_changes().await? {
+        if !self.needs_promise().await? {
             return Ok(PromiseResult::ReadOnly);
         }
         match self.prepare(server, server.names.incarnation, None).await? {
             PrepareResult::Yes => Ok(PromiseResult::Yes),
-            PrepareResult::Duplicate => Err(Failure::Refused(
-                "the transaction is already prepared or committed".to_owned(),
+            PrepareResult::Duplicate => Err(Failure::defect(
+                "the transaction is already prepared or committed",
             )),
         }
     }
 
-    /// Whether there are changes to prepare. If not, the SQL transaction has been rolled back.
-    pub(crate) async fn has_changes(&mut self) -> Result<bool, Failure> {
+    /// Whether there are changes, row locks or a result to prepare. If not, the SQL transaction has been
+    /// rolled back.
+    pub(crate) async fn needs_promise(&mut self) -> Result<bool, Failure> {
         let (connection, transaction) = (&mut self.lease.connection, self.transaction);
         // Saves a round trip if the driver knows that the operation has changed rows.
-        if !D::has_written(connection) {
+        if !self.has_result && !D::has_written(connection) {
             let check = format!("select current_setting('{SETTING}', true), {MAY_HAVE_EFFECTS}");
             let columns = D::run(connection, &check).await.map_err(explain_error::<D>)?;
             let column = |index: usize| columns.get(index).map_or("", String::as_str);
             if column(0) != transaction.to_string() {
-                return Err(Failure::Refused(ENDED.to_owned()));
+                return Err(Failure::Ended);
             }
             if column(1) != "t" {
                 let end = format!("{FIND_FOREIGN_WRITE}; {}", self.reset.rollback());
                 let foreign = D::run(connection, &end).await;
                 if !foreign.map_err(Failure::of::<D>)?.is_empty() {
-                    return Err(Failure::Refused(FOREIGN.to_owned()));
+                    return Err(Failure::defect(FOREIGN));
                 }
                 return Ok(false);
             }
@@ -239,10 +248,10 @@ impl<D: Driver> Session<D> {
             // A migration has moved the table out of the schema that this session's statement names.
             Err(error) if are_marks_missing::<D>(&error) => {
                 self.is_stale = true;
-                Err(Failure::Refused(format!(
-                    "{BUSY} the table {} was moved or dropped",
+                Err(Failure::No(Reason::busy(format!(
+                    "the table {} was moved or dropped",
                     marks::TABLE
-                )))
+                ))))
             }
             Err(error) => Err(self.explain(error, explain_commit_error::<D>)),
         }
@@ -286,7 +295,7 @@ impl<D: Driver> Session<D> {
         let check = format!("select current_setting('{SETTING}', true); {rollback}");
         match D::run(&mut self.lease.connection, &check).await {
             Ok(columns) if columns.first() == Some(&own) => Ok(()),
-            Ok(_) => Err(Failure::Refused(ENDED.to_owned())),
+            Ok(_) => Err(Failure::Ended),
             // A statement has failed, so the server can only roll back.
             Err(error) if has_failed::<D>(&error) => {
                 let ended = D::run(&mut self.lease.connection, &rollback).await;
@@ -397,11 +406,11 @@ fn was_prepared_before<D: Driver>(error: &BoxError, global_id: &str) -> bool {
 /// Adds explanations to the errors of this library's checks.
 pub(crate) fn explain_error<D: Driver>(error: BoxError) -> Failure {
     if has_failed::<D>(&error) {
-        return Failure::Refused(SWALLOWED.to_owned());
+        return Failure::defect(SWALLOWED);
     }
     if let Some(Cause::Server { code, table, .. }) = D::cause(&*error) {
         if code == SqlState::NOT_NULL_VIOLATION.code() && table == Some(marks::TABLE) {
-            return Failure::Refused(ENDED.to_owned());
+            return Failure::Ended;
         }
         // The operation has deallocated this library's statements, so the connection must not be used again.
         if code == SqlState::INVALID_SQL_STATEMENT_NAME.code() {

@@ -100,7 +100,7 @@ pub(crate) async fn check_durability<D: Driver>(connection: &mut D::Connection) 
         .await
         .map_err(Failure::of::<D>)?;
     let setting = <[String; 2]>::try_from(row).ok().map(Into::into);
-    refuse(setting).map_err(|error| Failure::Refused(error.to_string()))
+    refuse(setting).map_err(|error| Failure::defect(error.to_string()))
 }
 
 /// Checks that the role can read the WAL timeline, which some managed servers forbid.

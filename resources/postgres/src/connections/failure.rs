@@ -4,19 +4,24 @@
 use std::error::Error;
 
 use tokio_postgres::error::SqlState;
-use unanimo_core::{BUSY, causes};
-use unanimo_participant::database::log_sql_fault;
+use unanimo_core::{Reason, causes};
+use unanimo_participant::database::{find_reason, log_sql_fault};
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::BoxError;
 use unanimo_sql::postgres::driver::{Cause, Driver};
 use unanimo_sql::postgres::error_codes::TRANSACTION_TIMEOUTS;
 use unanimo_sql::redact::{postgres_message, redacted_chain};
 
+pub(crate) const ENDED: &str = "the operation ended its SQL transaction itself (COMMIT or ROLLBACK), made it read-only, or changed \
+                                application_name";
+
 /// Why an operation or a statement failed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Refused, with the reason for the initiator.
-    Refused(String),
+    /// The branch votes No, for this reason.
+    No(Reason),
+    /// The service has ended its SQL transaction, so its changes may be committed.
+    Ended,
     /// The row that stores a promise was removed by hand.
     Lost(String),
     /// The connection or the server failed.
@@ -34,23 +39,32 @@ impl Failure {
                 // Omits the error's details, which may contain data of other customers.
                 let (message, suffix) = (postgres_message(&code, message), format!(" ({code})"));
                 let text = format!("{}{suffix}", message.trim_end_matches(&suffix));
-                match classify(&code) {
-                    ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Self::Refused(text),
-                    ErrorClass::Unavailable => Self::Unavailable(error),
-                    ErrorClass::Refused if !is_stale::<D>(&*error) && !has_no_slots::<D>(&*error) => {
-                        Self::Refused(text)
+                Self::No(match classify(&code) {
+                    ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Reason::failed(text),
+                    ErrorClass::Unavailable => return Self::Unavailable(error),
+                    ErrorClass::Violation => Reason::new(unanimo_core::Cause::Refused, text),
+                    ErrorClass::Raised => text.into(),
+                    ErrorClass::Failed if !is_stale::<D>(&*error) && !has_no_slots::<D>(&*error) => {
+                        Reason::failed(text)
                     }
-                    ErrorClass::Busy | ErrorClass::Refused => Self::Refused(format!("{BUSY} {text}")),
-                }
+                    ErrorClass::Busy | ErrorClass::Failed => Reason::busy(text),
+                })
             }
-            None => Self::Refused(redacted_chain(&*error)),
+            None => find_reason(&*error).map_or_else(|| Self::defect(redacted_chain(&*error)), Self::No),
         }
     }
 
+    /// A No because of a defect in the service or its database.
+    pub(crate) fn defect(text: impl Into<String>) -> Self {
+        Self::No(Reason::failed(text))
+    }
+
     /// The reason of a No. Returns an error if the server may still have locks or changes of the branch.
-    pub(crate) fn into_reason(self) -> Result<String, ResourceError> {
+    pub(crate) fn into_reason(self) -> Result<Reason, ResourceError> {
         match self {
-            Self::Refused(reason) | Self::Lost(reason) => Ok(reason),
+            Self::No(reason) => Ok(reason),
+            Self::Ended => Ok(Reason::failed(ENDED)),
+            Self::Lost(text) => Ok(Reason::failed(text)),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }
     }
@@ -61,7 +75,8 @@ impl From<Failure> for ResourceError {
         match failure {
             // A refusal is not a valid result of a commit or an abort, so it is reported as unavailable, and
             // the participant retries.
-            Failure::Refused(reason) => Self::unavailable(reason),
+            Failure::No(reason) => Self::unavailable(reason),
+            Failure::Ended => Self::unavailable(ENDED),
             Failure::Lost(reason) => Self::promise_lost(reason),
             Failure::Unavailable(error) => Self::unavailable(error),
         }
@@ -69,8 +84,12 @@ impl From<Failure> for ResourceError {
 }
 
 enum ErrorClass {
-    /// A final refusal.
-    Refused,
+    /// The data violates a constraint, which is a rule of the service.
+    Violation,
+    /// `RAISE EXCEPTION`, which is how a trigger or a function says `Vote::no`.
+    Raised,
+    /// A defect, such as a missing column.
+    Failed,
     /// A retry may succeed: another transaction has a lock, or the server lacks a resource.
     Busy,
     /// The connection must not be used again.
@@ -88,7 +107,10 @@ fn classify(code: &str) -> ErrorClass {
         // standby.
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
-        _ => ErrorClass::Refused,
+        // Constraints, and the check option of a view.
+        code if code.starts_with("23") || code.starts_with("44") => ErrorClass::Violation,
+        "P0001" => ErrorClass::Raised,
+        _ => ErrorClass::Failed,
     }
 }
 

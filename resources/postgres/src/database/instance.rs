@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
-use unanimo_core::{BUSY, Vote};
+use unanimo_core::{Cause, Vote};
+use unanimo_participant::database::queries::VoteResult;
 use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
 use unanimo_participant::shared_journal::SharedState;
 use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
@@ -16,8 +17,7 @@ use super::journal_client::JournalClient;
 use super::sessions::Sessions;
 use crate::branch::branches::{Branch, Branches, Call};
 use crate::branch::lock_holders::lock_holders;
-use crate::branch::operation::VoteResult;
-use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
+use crate::branch::refusal::{end_reading, not_open, pool_exhausted, refuse};
 use crate::branch::session::{PromiseResult, ROLLBACK_GRACE, Session};
 use crate::checks::bindings::Bindings;
 use crate::checks::failover::FailoverCheck;
@@ -195,11 +195,13 @@ impl<D: Driver> Database<D> {
         call: Call<'_, D>,
     ) -> Result<Preparation, ResourceError> {
         let refused = match voted {
-            Ok(Vote::Yes | Vote::YesWith(_)) => {
+            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) => {
+                if yes.result().is_some() {
+                    session.note_result();
+                }
                 call.finish(Some(Branch::Open(session)));
-                return Ok(Preparation::Yes {
-                    redo: self.server.names.incarnation.to_redo(),
-                });
+                let redo = self.server.names.incarnation.to_redo();
+                return Ok(Preparation::yes(redo, yes.result().cloned()));
             }
             // Does not roll back, because earlier operations of the branch may have made changes.
             Ok(Vote::ReadOnly) if !is_first => {
@@ -214,10 +216,12 @@ impl<D: Driver> Database<D> {
                 }
                 Err(failure) => failure,
             },
-            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
+            Ok(Vote::No { reason }) => Failure::No(reason),
             Err(error) => session.failure(error),
         };
-        refuse(&self.server, refused, session, call).await
+        refuse(&self.server, refused, session, call)
+            .await
+            .map(Preparation::from)
     }
 
     /// Returns the vote, unless it is a No or ReadOnly for a transaction that another process may have
@@ -229,13 +233,10 @@ impl<D: Driver> Database<D> {
         transaction: TransactionId,
         vote: Preparation,
     ) -> Result<Preparation, ResourceError> {
-        let needs_check = match &vote {
-            Preparation::Yes { .. } => false,
+        let needs_check = match vote.reason() {
             // The participant looks the transaction up after a transient No.
-            Preparation::No { reason } => !reason.starts_with(BUSY),
-            Preparation::NoWith(reason) => reason.cause() != unanimo_core::Cause::Busy,
-            Preparation::YesWith { .. } => false,
-            Preparation::ReadOnly => true,
+            Some(reason) => reason.cause() != Cause::Busy,
+            None => !vote.is_yes(),
         };
         if needs_check && self.shares_journal() && self.journal.may_have_effects(kind, transaction).await? {
             return Err(ResourceError::elsewhere());
@@ -246,7 +247,7 @@ impl<D: Driver> Database<D> {
     /// Prepares the transaction, which then survives any crash.
     pub(crate) async fn promise(&self, transaction: TransactionId) -> Result<Preparation, ResourceError> {
         let Some(mut session) = self.branches.take_open(transaction) else {
-            return Ok(no(format!("{BUSY} the branch has no open SQL transaction")));
+            return Ok(not_open().into());
         };
         let call = self.branches.call(transaction, session.application.clone());
         let promised = timeout(TIMEOUT, session.promise(&self.server)).await;
@@ -263,7 +264,9 @@ impl<D: Driver> Database<D> {
                 session.end();
                 Ok(Preparation::ReadOnly)
             }
-            Err(refused) => refuse(&self.server, refused, session, call).await,
+            Err(refused) => refuse(&self.server, refused, session, call)
+                .await
+                .map(Preparation::from),
         }
     }
 

@@ -263,13 +263,18 @@ impl<D: Driver> JournalClient<D> {
 
     /// Writes the record of a promise. After a restart of the server it waits until the cluster has confirmed
     /// the data.
-    pub(crate) async fn record(&self, transaction: TransactionId, record: Bytes) -> RecordResult {
+    pub(crate) async fn record(
+        &self,
+        transaction: TransactionId,
+        record: Bytes,
+        application: &str,
+    ) -> RecordResult {
         let deadline = Instant::now() + self.confirmation_timeout;
         loop {
             let others = self.branches.record(transaction);
             let recorded = self
                 .journal
-                .record(&self.server, transaction, record.clone(), others)
+                .record(&self.server, transaction, record.clone(), application, others)
                 .await;
             if !matches!(recorded, RecordResult::Unconfirmed) || Instant::now() > deadline {
                 return recorded;
@@ -352,7 +357,8 @@ impl<D: Driver> JournalClient<D> {
         transaction: TransactionId,
         rows: &[SimpleQueryRow],
     ) -> Result<Lookup, ResourceError> {
-        let row = |kind| rows.iter().find(|row| column(Some(row), 0) == kind);
+        // The last row of a kind is the most recent.
+        let row = |kind| rows.iter().rfind(|row| column(Some(row), 0) == kind);
         let journal = row("journal");
         let generation: Option<u64> = column(journal, 1).parse().ok();
         let (Some(generation), "t") = (generation, column(journal, 2)) else {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tokio::time::timeout;
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{BUSY, Generation, RequestHash};
+use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use unanimo_sql::postgres::driver::Driver;
 
 use super::instance::Database;
-use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
+use crate::branch::refusal::{not_open, refuse_promise, refuse_unrecorded};
 use crate::branch::session::PrepareResult;
 use crate::connections::failure::Failure;
 use crate::journal::RecordResult;
@@ -95,24 +95,27 @@ impl<D: Driver> PreparedJournal<D> {
         record: Bytes,
     ) -> Result<Promise, ResourceError> {
         let Some(mut session) = self.0.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} the branch has no open SQL transaction");
-            return Ok(Promise::No { reason });
+            return Ok(Promise::No { reason: not_open() });
         };
         let call = self.0.branches().call(transaction, session.application.clone());
         let timeout_error = |_| ResourceError::unavailable("timed out preparing the transaction");
-        let has_changes = match timeout(TIMEOUT, session.has_changes())
+        let needs_promise = match timeout(TIMEOUT, session.needs_promise())
             .await
             .map_err(timeout_error)?
         {
-            Ok(has_changes) => has_changes,
+            Ok(needs_promise) => needs_promise,
             Err(refused) => return refuse_promise(self.0.server(), refused, session, call).await,
         };
-        if !has_changes {
+        if !needs_promise {
             call.finish(None);
             session.end();
             return Ok(Promise::ReadOnly);
         }
-        let recorded = self.0.journal().record(transaction, record).await;
+        let recorded = self
+            .0
+            .journal()
+            .record(transaction, record, &session.application)
+            .await;
         let has_replaced = matches!(recorded, RecordResult::Replaced(_));
         let witness = match recorded.position() {
             Ok(witness) => witness,
@@ -125,7 +128,7 @@ impl<D: Driver> PreparedJournal<D> {
                 session.end();
                 return Ok(Promise::Yes(witness));
             }
-            Ok(PrepareResult::Duplicate) => (Failure::Refused(String::new()), true),
+            Ok(PrepareResult::Duplicate) => (Failure::defect(""), true),
             Err(refused) => (refused, false),
         };
         // If the connection is lost, the server may have prepared the transaction. In this case

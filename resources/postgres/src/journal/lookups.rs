@@ -67,12 +67,16 @@ pub(crate) fn find_effects(names: &Names, kind: PromiseKind, transaction: Transa
 
 /// Reads the record before the mark, because a record is deleted only after its commit. Reads the watermark
 /// last, because a mark is deleted only below it. `also` is the query for a reservation, or empty.
+///
+/// Reads the record again after a reservation, because the first read may have found the record of an earlier
+/// run, with another result.
 fn select_stored(names: &Names, transaction: TransactionId, also: &str) -> String {
     let participant = literal(&names.owner());
     let (promise, journal) = (select_promise(names, transaction), select_journal(names));
+    let again = if also.is_empty() { "" } else { &promise };
     format!(
         "{promise}; select 'mark', request from unanimo_marks \
-         where participant = {participant} and transaction = '{transaction}'; {also}; {journal}"
+         where participant = {participant} and transaction = '{transaction}'; {also}; {again}; {journal}"
     )
 }
 

@@ -2,6 +2,10 @@
 //!
 //! The record of a promise is committed asynchronously, before `PREPARE TRANSACTION`, whose forced write
 //! makes it durable, too. So the journal needs no additional forced write.
+//!
+//! The record has the operation's result, and is written on another connection than the work. It may arrive
+//! when that work is long lost, and another process has run the operation again, with another result. So a
+//! record replaces an earlier one only while its work holds the branch's lock.
 
 pub(crate) mod lookups;
 mod records;
@@ -39,18 +43,19 @@ impl JournalView {
         self.state().generation = generation;
     }
 
-    /// Writes the record of a promise. `others` is the number of other branches with a running call and no
-    /// record. The batch may wait for their records.
+    /// Writes the record of a promise for the work of the session with this `application_name`. `others` is
+    /// the number of other branches with a running call and no record. The batch may wait for their records.
     pub(crate) async fn record(
         &self,
         server: &Server,
         transaction: TransactionId,
         record: Bytes,
+        application: &str,
         others: usize,
     ) -> RecordResult {
         let generation = self.generation();
         self.records
-            .add(server, generation, transaction, record, others)
+            .add(server, generation, transaction, record, application, others)
             .await
     }
 

@@ -14,8 +14,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use unanimo_core::participant::Watermark;
 use unanimo_core::table::Witness;
-use unanimo_core::{BUSY, BatchBackoff, Generation, Position};
-use unanimo_participant::shared_journal::CLOSED;
+use unanimo_core::{BatchBackoff, Generation, Position, Reason};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use unanimo_sql::postgres::error_codes::has_code;
 
@@ -54,6 +53,8 @@ pub(super) struct Records {
 struct QueuedRecord {
     transaction: TransactionId,
     record: Bytes,
+    /// The `application_name` of the session that has the work.
+    application: String,
     written: oneshot::Sender<RecordResult>,
     since: Instant,
     /// The number of further records to linger for: one for each branch that had no record when this one was
@@ -67,6 +68,8 @@ pub(crate) enum RecordResult {
     At(Witness),
     /// The record was written at this position, and has replaced an earlier record of the transaction.
     Replaced(Witness),
+    /// The transaction has a record, which stays, because this work has lost the branch's lock.
+    Superseded,
     /// The record's transaction is closed: its id is below the watermark.
     Closed,
     /// The server has restarted, and the cluster has not confirmed its data yet.
@@ -83,12 +86,14 @@ impl Records {
         generation: Generation,
         transaction: TransactionId,
         record: Bytes,
+        application: &str,
         others: usize,
     ) -> RecordResult {
         let (written, mut result) = oneshot::channel();
         self.push(QueuedRecord {
             transaction,
             record,
+            application: application.to_owned(),
             written,
             since: Instant::now(),
             awaited: self.awaited(others),
@@ -184,6 +189,13 @@ async fn store(
     let rows = match server.query(&tables::insert_records(), &parameters).await? {
         // A repeated Prepare may find a record, for example after a crash before `PREPARE TRANSACTION`.
         Err(error) if has_code(&error, &SqlState::UNIQUE_VIOLATION) => {
+            let holder = |queued: &QueuedRecord| {
+                let key = server.names.lock_key(queued.transaction).cast_signed();
+                format!("{key} {}", queued.application)
+            };
+            let holders: Vec<String> = batch.iter().map(holder).collect();
+            let mut parameters = parameters.to_vec();
+            parameters.push((&holders, Type::TEXT_ARRAY));
             server.query(&tables::upsert_records(), &parameters).await?
         }
         inserted => inserted,
@@ -203,6 +215,7 @@ async fn write(server: &Server, generation: Generation, batch: Vec<QueuedRecord>
             Ok(Some(written)) if Watermark::new(written.closed).closes(queued.transaction) => {
                 RecordResult::Closed
             }
+            Ok(Some(written)) if written.skipped.contains(&queued.transaction) => RecordResult::Superseded,
             Ok(Some(written)) => {
                 let witness = Witness {
                     generation,
@@ -227,31 +240,40 @@ struct WrittenBatch {
     closed: Option<TransactionId>,
     /// The transactions that had a record before.
     replaced: Vec<TransactionId>,
+    /// The transactions whose record was not written.
+    skipped: Vec<TransactionId>,
 }
 
 impl WrittenBatch {
     fn read(row: &Row) -> Option<Self> {
         let last: i64 = row.try_get(0).ok()?;
         let closed: Option<&str> = row.try_get(1).ok()?;
-        let replaced: Vec<&str> = row.try_get(2).ok()?;
+        let transactions = |column: usize| {
+            let listed: Vec<&str> = row.try_get(column).ok()?;
+            Some(listed.iter().filter_map(|one| one.parse().ok()).collect())
+        };
         Some(Self {
             last: last.cast_unsigned(),
             closed: closed.and_then(|closed| closed.parse().ok()),
-            replaced: replaced.iter().filter_map(|one| one.parse().ok()).collect(),
+            replaced: transactions(2)?,
+            skipped: transactions(3)?,
         })
     }
 }
 
 impl RecordResult {
     /// The position of the record, or the reason for a No vote.
-    pub(crate) fn position(self) -> Result<Witness, String> {
+    pub(crate) fn position(self) -> Result<Witness, Reason> {
         match self {
             Self::At(witness) | Self::Replaced(witness) => Ok(witness),
-            Self::Closed => Err(CLOSED.to_owned()),
-            Self::Unconfirmed => Err(format!(
-                "{BUSY} the database server has restarted, and its data is being registered again"
+            Self::Closed => Err(Reason::closed()),
+            Self::Superseded => Err(Reason::busy(
+                "the SQL transaction has lost the lock of its branch",
             )),
-            Self::Failed(error) => Err(format!("{BUSY} {error}")),
+            Self::Unconfirmed => Err(Reason::busy(
+                "the database server has restarted, and its data is being registered again",
+            )),
+            Self::Failed(error) => Err(Reason::busy(error)),
         }
     }
 }
@@ -269,6 +291,7 @@ mod tests {
         let queued = |number: usize, others| QueuedRecord {
             transaction: TransactionId::new(Timestamp::from_unix_ms(1), number as u128),
             record: Bytes::new(),
+            application: String::new(),
             written: oneshot::channel().0,
             since: since + LINGER * number as u32,
             awaited: records.awaited(others),
@@ -296,6 +319,7 @@ mod tests {
             records.push(QueuedRecord {
                 transaction: TransactionId::new(Timestamp::from_unix_ms(1), 1),
                 record: Bytes::new(),
+                application: String::new(),
                 written: oneshot::channel().0,
                 since: Instant::now(),
                 awaited: records.awaited(others),

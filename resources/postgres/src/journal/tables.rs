@@ -172,27 +172,36 @@ fn advance(participant: &str, generation: &str, count: &str) -> String {
     )
 }
 
-/// Writes records of promises, and returns the position of the last one, the watermark, and the transactions
-/// that had a record before. Returns no row unless the generation is current and confirmed. Skips closed
-/// transactions, because a record would make a forgotten commit look like a lost promise.
+/// Writes records of promises, and returns the position of the last one, the watermark, the transactions that
+/// had a record before, and the skipped ones. Returns no row unless the generation is current and confirmed.
+/// Skips closed transactions, because a record would make a forgotten commit look like a lost promise.
 ///
-/// Parameters: the participant, the generation, the transactions and their records. The commit is
-/// asynchronous.
+/// Replaces a record only if the session with the work holds the branch's lock. The statement checks that
+/// after it has locked the participant's row, so the record of the lock's next holder is written later.
+///
+/// Parameters: the participant, the generation, the transactions, their records, and for each the key of its
+/// lock and its session's `application_name`, with a space between them. The commit is asynchronous.
 pub(super) fn upsert_records() -> String {
     // Only a replaced row has a nonzero `xmax`, because the server locks it before the update.
     write_records(
         "on conflict (participant, transaction) do update set position = excluded.position, record = excluded.record \
+         where ($5::text[])[array_position($3::text[], excluded.transaction::text)] in ( \
+         select ((classid::bigint << 32) | objid::bigint)::text || ' ' || application_name \
+         from pg_locks join pg_stat_activity using (pid) \
+         where locktype = 'advisory' and objsubid = 1 and mode = 'ExclusiveLock' and granted) \
          returning transaction, xmax <> 0 as is_replaced",
-        "array(select transaction::text from recorded where is_replaced)",
+        "array(select transaction::text from recorded where is_replaced), \
+         array(select unnest($3::text[]) except select transaction::text from recorded)",
     )
 }
 
-/// Like [`upsert_records`], but cheaper. Fails with a unique violation if a transaction already has a record.
+/// Like [`upsert_records`], but cheaper, and without the last parameter. Fails with a unique violation if a
+/// transaction already has a record.
 pub(super) fn insert_records() -> String {
-    write_records("", "'{}'::text[]")
+    write_records("", "'{}'::text[], '{}'::text[]")
 }
 
-fn write_records(on_conflict: &str, replaced: &str) -> String {
+fn write_records(on_conflict: &str, lists: &str) -> String {
     let advance = advance("$1", "$2", "cardinality($3::text[])");
     format!(
         "with journal as ({advance} returning position, closed_below, set_config('synchronous_commit', 'off', true)), \
@@ -200,7 +209,7 @@ fn write_records(on_conflict: &str, replaced: &str) -> String {
          select $1, added.transaction::uuid, journal.position - cardinality($3::text[]) + added.place, added.record \
          from journal, unnest($3::text[], $4::bytea[]) with ordinality as added (transaction, record, place) \
          where (journal.closed_below > added.transaction::uuid) is not true {on_conflict}) \
-         select position, closed_below::text, {replaced} from journal"
+         select position, closed_below::text, {lists} from journal"
     )
 }
 

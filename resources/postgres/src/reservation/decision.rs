@@ -11,9 +11,9 @@ use unanimo_sql::postgres::driver::{Cause, Driver};
 use unanimo_sql::postgres::quoting::literal;
 
 use super::{Reservation, Reservations};
-use crate::branch::session::{ENDED, Session, explain_commit_error, explain_error};
+use crate::branch::session::{Session, explain_commit_error, explain_error};
 use crate::branch::standby_barrier;
-use crate::connections::failure::Failure;
+use crate::connections::failure::{ENDED, Failure};
 use crate::connections::statements::Echo;
 use crate::marks::{ENABLE_WARNINGS, FORCE_SYNCHRONOUS_COMMIT};
 use crate::server::{Server, TIMEOUT};
@@ -91,7 +91,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 return Err(match failure {
                     // The service has closed the guard's cursor and committed, so a retry would repeat
                     // effects.
-                    Failure::Refused(reason) if self.has_committed(xid).await? => {
+                    Failure::No(_) | Failure::Ended if self.has_committed(xid).await? => {
+                        let reason = failure.into_reason()?;
                         ResourceError::promise_lost(format!("{ENDED}, and then failed: {reason}"))
                     }
                     failure => failure.into(),
@@ -116,7 +117,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
             }
             // The service's method has ended the SQL transaction itself, so a retry would repeat the changes
             // that it has committed.
-            Err(Failure::Refused(reason)) if reason == ENDED => Err(ResourceError::promise_lost(ENDED)),
+            Err(Failure::Ended) => Err(ResourceError::promise_lost(ENDED)),
             Err(failure) => Err(failure.into()),
         }
     }
@@ -199,13 +200,13 @@ async fn execute<D: Driver>(
             code,
             table: Some(table::TABLE | hold_table::TABLE),
             ..
-        }) if code == SqlState::NOT_NULL_VIOLATION.code() => Failure::Refused(ENDED.to_owned()),
+        }) if code == SqlState::NOT_NULL_VIOLATION.code() => Failure::Ended,
         Some(Cause::Server {
             code,
             table: Some(table::TABLE),
             ..
         }) if code == SqlState::UNIQUE_VIOLATION.code() => {
-            Failure::Refused("the transaction has reserved before".to_owned())
+            Failure::defect("the transaction has reserved before")
         }
         _ => session.explain(error, explain),
     })

@@ -36,6 +36,9 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     /// The operation has the same format as in a transaction. A repeated call reserves nothing more, but
     /// renews the hold. Renewal never shortens it.
     ///
+    /// The call that creates the hold returns the vote of `reserve`, with its result. A renewal returns a
+    /// plain Yes, so check for success with [`Vote::is_yes`].
+    ///
     /// # Errors
     ///
     /// It is unknown whether the hold exists. The caller may retry.

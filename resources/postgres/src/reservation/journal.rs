@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{BUSY, Generation, RequestHash};
+use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use unanimo_sql::postgres::driver::Driver;
 
 use super::decision::commit;
-use crate::branch::refusal::{refuse_promise, refuse_unrecorded};
+use crate::branch::refusal::{not_open, refuse_promise, refuse_unrecorded};
 use crate::database::Database;
 use crate::promise::{ORPHAN_AGE, PromiseKind};
 use crate::reservation_table as table;
@@ -98,11 +98,13 @@ impl<D: Driver> ReservationJournal<D> {
     ) -> Result<Promise, ResourceError> {
         let database = &self.0;
         let Some(mut session) = database.branches().take_open(transaction) else {
-            let reason = format!("{BUSY} the branch has no open SQL transaction");
-            return Ok(Promise::No { reason });
+            return Ok(Promise::No { reason: not_open() });
         };
         let call = database.branches().call(transaction, session.application.clone());
-        let recorded = database.journal().record(transaction, record).await;
+        let recorded = database
+            .journal()
+            .record(transaction, record, &session.application)
+            .await;
         let witness = match recorded.position() {
             Ok(witness) => witness,
             Err(reason) => return refuse_unrecorded(reason, session, call).await,

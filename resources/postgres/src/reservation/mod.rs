@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
-use unanimo_core::{Vote, holds_of};
+use unanimo_core::{Reason, Vote, holds_of};
 use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::database::reservations::{self, Request};
 use unanimo_participant::shared_journal::SharedJournal;
@@ -25,7 +25,7 @@ use unanimo_sql::postgres::driver::Driver;
 use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 
 use crate::branch::branches::Branch;
-use crate::branch::refusal::{end_reading, no, pool_exhausted, refuse};
+use crate::branch::refusal::{end_reading, pool_exhausted, refuse};
 use crate::connections::failure::Failure;
 use crate::database::Database;
 use crate::promise::PromiseKind;
@@ -91,7 +91,10 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ///
     /// The operation is stored, and another version of the service may confirm or cancel it. So deploy a
     /// change to all processes before initiators use it, and give new fields a default. A version that lacks
-    /// a field refuses the operation as busy, and leaves a stored one to a version that has the field.
+    /// a field or a variant does not understand the operation, and leaves it to a version that has it.
+    ///
+    /// The variants of an enum are named operations: with `#[serde(rename_all = "snake_case")]`,
+    /// `Debit(Payment)` is what an initiator calls as `"debit"`.
     type Operation: DeserializeOwned + Send + Sync;
 
     /// Parses an operation. The default is [`parse_operation`], for JSON. For any other format set
@@ -106,12 +109,12 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     }
 
     /// Checks the operation, and reserves its resources, so that no other transaction can use them. All steps
-    /// that can fail belong here.
+    /// that can fail belong here, and so does the result for the initiator: [`Vote::yes`].
     ///
     /// # Errors
     ///
-    /// An error is a No. A constraint violation is a final No; after a lock timeout or a deadlock, the No's
-    /// reason indicates that a retry may succeed.
+    /// An error is a No: a constraint violation is a refusal, a lock conflict is busy, and any other error is
+    /// a failure. Only a refusal makes the library release expired holds, and try again.
     fn reserve(
         &self,
         sql: &mut C,
@@ -180,7 +183,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     ) -> Result<Preparation, ResourceError> {
         let database = &self.database;
         if let (Request::Malformed(error), false) = (request, database.shares_journal()) {
-            return Ok(no(refusal_reason(&**error)));
+            return Ok(refusal_reason(&**error).into());
         }
         let deadline = database.sessions().deadline();
         let begun = database.sessions().begin(transaction, deadline);
@@ -191,30 +194,32 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let reserving = reservations::steps::reserve(&mut own, transaction, request);
         let voted = timeout_at(deadline, reserving).await;
         let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
-            Ok(Vote::Yes | Vote::YesWith(_)) => match self.add_reservation(&mut session, bytes).await {
-                // The SQL transaction stays open, because the record of the promise has to be written before
-                // the reservation is committed.
-                Ok(()) if database.shares_journal() => {
-                    call.finish(Some(Branch::Open(session)));
-                    return Ok(yes());
-                }
-                Ok(()) => {
-                    call.finish(Some(Branch::Promised));
-                    session.end();
-                    return Ok(yes());
-                }
-                Err(Failure::Unavailable(error)) if !database.shares_journal() => {
-                    let application = session.application.clone();
-                    drop(session);
-                    // The commit may have succeeded although the reply was lost.
-                    if !self.rewrite_reservation(transaction, &application).await? {
-                        return Err(ResourceError::unavailable(error));
+            Ok(vote @ (Vote::Yes | Vote::YesWith(_))) => {
+                match self.add_reservation(&mut session, bytes).await {
+                    // The SQL transaction stays open, because the record of the promise has to be written before
+                    // the reservation is committed.
+                    Ok(()) if database.shares_journal() => {
+                        call.finish(Some(Branch::Open(session)));
+                        return Ok(yes(&vote));
                     }
-                    call.finish(Some(Branch::Promised));
-                    return Ok(yes());
+                    Ok(()) => {
+                        call.finish(Some(Branch::Promised));
+                        session.end();
+                        return Ok(yes(&vote));
+                    }
+                    Err(Failure::Unavailable(error)) if !database.shares_journal() => {
+                        let application = session.application.clone();
+                        drop(session);
+                        // The commit may have succeeded although the reply was lost.
+                        if !self.rewrite_reservation(transaction, &application).await? {
+                            return Err(ResourceError::unavailable(error));
+                        }
+                        call.finish(Some(Branch::Promised));
+                        return Ok(yes(&vote));
+                    }
+                    Err(failure) => failure,
                 }
-                Err(failure) => failure,
-            },
+            }
             Ok(Vote::ReadOnly) => match end_reading(&mut session).await? {
                 Ok(()) => {
                     call.finish(None);
@@ -223,10 +228,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
                 }
                 Err(failure) => failure,
             },
-            Ok(Vote::No { reason }) => Failure::Refused(reason.to_string()),
+            Ok(Vote::No { reason }) => Failure::No(reason),
             Err(failure) => failure,
         };
-        refuse(database.server(), refused, session, call).await
+        refuse(database.server(), refused, session, call)
+            .await
+            .map(Preparation::from)
     }
 
     /// Whether the stored operation of a reservation takes over holds.
@@ -247,10 +254,8 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 }
 
-fn yes() -> Preparation {
-    Preparation::Yes {
-        redo: Bytes::from_static(REDO),
-    }
+fn yes(vote: &Vote) -> Preparation {
+    Preparation::yes(Bytes::from_static(REDO), vote.result().cloned())
 }
 
 impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<R, D> {
@@ -265,7 +270,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     async fn extend(&self, _: TransactionId, _: Bytes, _: Bytes) -> Result<Preparation, ResourceError> {
         let reason = "this service uses reservations and accepts only one operation per transaction; multiple operations and interactive \
                       queries require Postgres::operation and Postgres::join";
-        Ok(no(reason.to_owned()))
+        Ok(Reason::not_understood(reason).into())
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {

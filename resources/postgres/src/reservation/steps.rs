@@ -11,8 +11,8 @@ use unanimo_sql::postgres::driver::Driver;
 use super::decision::{commit, commit_after_service, run, run_with_echo};
 use super::{Reservation, Reservations};
 use crate::branch::commit_guard;
-use crate::branch::session::{ENDED, Session};
-use crate::connections::failure::Failure;
+use crate::branch::session::Session;
+use crate::connections::failure::{ENDED, Failure};
 use crate::server::Server;
 use crate::{hold_table, marks};
 
@@ -35,7 +35,7 @@ impl<R, D: Driver> Reservations<R, D> {
 impl From<StoredFault> for Failure {
     fn from(fault: StoredFault) -> Self {
         match fault {
-            StoredFault::Unreadable(reason) => Self::Refused(reason),
+            StoredFault::Unreadable(reason) => Self::defect(reason),
             StoredFault::Lost(reason) => Self::Lost(reason),
         }
     }
@@ -64,7 +64,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Steps<R::Operation> for PostgresS
             .await
             .map_err(|failure| match failure {
                 // A retry might repeat what the previous method has committed.
-                Failure::Refused(reason) if reason == ENDED => Failure::Lost(reason),
+                Failure::Ended => Failure::Lost(ENDED.to_owned()),
                 failure => failure,
             })
     }

@@ -10,7 +10,6 @@ use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::driver::Driver;
 
 use super::{Reservation, Reservations};
-use crate::branch::session::ENDED;
 use crate::hold_table;
 use crate::promise::PromiseKind;
 use crate::server::TIMEOUT;
@@ -25,10 +24,6 @@ impl<R: Reservation<D::Connection>, D: Driver> ReservationStore for Reservations
 
     fn hold_expiry(&self) -> &HoldExpiry {
         self.database.hold_expiry()
-    }
-
-    fn may_have_committed(reason: &str) -> bool {
-        reason == ENDED
     }
 
     async fn try_reserve(
@@ -51,12 +46,12 @@ impl<R: Reservation<D::Connection>, D: Driver> ReservationStore for Reservations
             .await?;
         let voted = with_timeout(steps::take_hold(&mut self.steps(&mut session), hold, operation)).await?;
         let vote = match voted {
-            Ok(Vote::Yes) => {
+            Ok(held) if held.is_yes() => {
                 session.end();
-                return Ok(Vote::Yes);
+                return Ok(held);
             }
             Ok(refused) => refused,
-            Err(failure) => Vote::no(failure.into_reason()?),
+            Err(failure) => failure.into_reason()?.into(),
         };
         session.rollback_or_kill(self.database.server()).await?;
         Ok(vote)

@@ -398,7 +398,7 @@ async fn a_process_without_a_function_for_operations_refuses_only_what_no_other_
     assert!(error.to_string().contains("another process"), "{error}");
     let vote = refusing.prepare(transaction(2), take_seat(2)).await.unwrap();
     assert!(
-        matches!(&vote, Preparation::No { reason } if reason.contains("no one-shot operations")),
+        matches!(&vote, Preparation::NoWith(reason) if reason.contains("no one-shot operations")),
         "{vote:?}"
     );
 }
@@ -408,7 +408,7 @@ async fn unregistered_data_gives_no_final_refusal() {
     let world = World::new("unregistered_refusal").await;
     let (postgres, _) = start_registered(&world.options(), "127.0.0.1:1").await;
     let refuse = |number| postgres.prepare(transaction(number), Script::new(&["select 1 / 0"]).bytes());
-    assert!(matches!(refuse(1).await, Ok(Preparation::No { .. })));
+    assert!(matches!(refuse(1).await, Ok(Preparation::NoWith(_))));
     // Gives the table a new file, as the restore of a dump does.
     world
         .client

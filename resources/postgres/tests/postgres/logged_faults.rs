@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use unanimo_core::BUSY;
+use unanimo_core::Cause;
 use unanimo_harness::{Log, PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
@@ -60,7 +60,7 @@ async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() 
         number += 1;
         let reason = no(&manager, number, take_seat(1)).await;
         assert!(
-            reason.starts_with(BUSY) && reason.contains("disabled"),
+            reason.cause() == Cause::Busy && reason.contains("disabled"),
             "{reason}"
         );
     }

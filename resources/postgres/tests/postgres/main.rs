@@ -7,6 +7,7 @@
 
 mod all_drivers;
 mod all_rules_reserving;
+mod answering;
 mod begins;
 mod bindings;
 mod crashes;

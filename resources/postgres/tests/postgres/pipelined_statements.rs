@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{join, try_join};
-use unanimo_core::BUSY;
+use unanimo_core::Cause;
 use unanimo_participant::{Bytes, ResourceManager as _};
 use unanimo_postgres::{BoxError, Postgres, Sql, Vote};
 
@@ -52,10 +52,13 @@ async fn the_first_error_of_pipelined_statements_decides_the_vote() {
     for (number, fails_fast) in [(10, false), (20, true)] {
         let take = |seat: i32| Bytes::from(format!("[{seat}, {fails_fast}]"));
         let taken = no(&postgres, number, take(1)).await;
-        assert!(!taken.starts_with(BUSY) && taken.ends_with("(23505)"), "{taken}");
+        assert!(
+            taken.cause() == Cause::Refused && taken.ends_with("(23505)"),
+            "{taken}"
+        );
         let locked = no(&postgres, number + 1, take(2)).await;
         assert!(
-            locked.starts_with(BUSY) && locked.ends_with("(55P03)"),
+            locked.cause() == Cause::Busy && locked.ends_with("(55P03)"),
             "{locked}"
         );
     }

@@ -411,7 +411,7 @@ async fn with_a_data_folder_a_malformed_reservation_needs_no_connection() {
     let options = World::new("malformed_at_once").await.options();
     let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
     let vote = service.prepare(transaction(1), "{".into()).now_or_never();
-    assert!(matches!(vote, Some(Ok(Preparation::No { .. }))), "{vote:?}");
+    assert!(matches!(vote, Some(Ok(Preparation::NoWith(_)))), "{vote:?}");
 }
 
 #[tokio::test]

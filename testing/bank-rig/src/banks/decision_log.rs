@@ -83,7 +83,7 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
             shared.operations.lock().insert(transaction);
         }
         let prepared = self.inner.prepare(transaction, operation).await?;
-        if let (Preparation::No { .. }, Some(shared)) = (&prepared, &self.shared) {
+        if let (Some(_), Some(shared)) = (prepared.reason(), &self.shared) {
             Self::record(&shared.refusals, transaction);
         }
         Ok(prepared)

@@ -113,8 +113,8 @@ impl MariaDbBank {
                         sleep(RETRY_INTERVAL).await;
                     }
                 }
-                Ok(Preparation::No { reason })
-                    if matches!(reason.as_str(), AUDIT_LOCK_BUSY | TRANSFERS_BUSY)
+                Ok(Preparation::NoWith(reason))
+                    if matches!(reason.text(), AUDIT_LOCK_BUSY | TRANSFERS_BUSY)
                         && Instant::now() < deadline => {}
                 prepared => return prepared,
             }
@@ -425,7 +425,7 @@ mod tests {
         ] {
             let refused = reserve(2, request).await;
             assert!(
-                matches!(&refused, Preparation::No { reason } if reason.contains(says)),
+                matches!(&refused, Preparation::NoWith(reason) if reason.contains(says)),
                 "{refused:?}"
             );
         }

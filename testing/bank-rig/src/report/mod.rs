@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer};
 use serde::Serialize;
 use unanimo_coordinator::RaftConfig;
-use unanimo_core::{AbortReason, BUSY, Decision};
+use unanimo_core::{AbortReason, Cause, Decision};
 
 use crate::checks::Audit;
 use crate::checks::in_doubt::{InDoubtSummary, InDoubtTimes};
@@ -249,7 +249,10 @@ fn count_aborted(
 /// The cause of a `busy` abort. A retry may commit the transfer.
 fn obstacle(reason: &AbortReason) -> Option<String> {
     match reason {
-        AbortReason::VotedNo { reason, .. } => Some(reason.strip_prefix(BUSY)?.trim().to_owned()),
+        AbortReason::VotedNo { reason, .. } => {
+            let (_, obstacle) = reason.split_once(':').filter(|_| reason.cause() == Cause::Busy)?;
+            Some(obstacle.trim().to_owned())
+        }
         AbortReason::DeadlinePassed { .. } | AbortReason::Requested | AbortReason::Presumed => None,
     }
 }

@@ -5,10 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use unanimo_core::table::{ClusterIdentity, Witness};
-use unanimo_core::{BUSY, Generation, RequestHash};
-use unanimo_participant::shared_journal::{
-    CLOSED, JournalFuture, Lookup, Promise, SharedJournal, SharedState,
-};
+use unanimo_core::{Generation, Reason, RequestHash};
+use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 
 use super::{Database, Process, Server, StoredPromise};
@@ -177,8 +175,8 @@ fn no(reason: &str) -> Preparation {
     }
 }
 
-fn lost_work() -> String {
-    format!("{BUSY} the connection with the transaction's work was lost")
+fn lost_work() -> Reason {
+    Reason::busy("the connection with the transaction's work was lost")
 }
 
 impl ResourceManager for Session {
@@ -202,7 +200,7 @@ impl ResourceManager for Session {
     ) -> Result<Preparation, ResourceError> {
         let extended = self.query(|server| match self.take_work(server, transaction) {
             Some(done) => self.operate(server, transaction, done, &operation),
-            None => Ok(no(&lost_work())),
+            None => Ok(lost_work().into()),
         });
         extended.await
     }
@@ -287,7 +285,7 @@ impl SharedJournal for Session {
                 Lookup::Nothing => {}
                 Lookup::Closed { .. } => {
                     return Ok(Promise::No {
-                        reason: CLOSED.to_owned(),
+                        reason: Reason::closed(),
                     });
                 }
                 _ => return Ok(Promise::Elsewhere),

@@ -84,7 +84,7 @@ async fn check(world: &World, manager: impl ResourceManager) {
         Ok(Preparation::Yes { .. }) => {
             assert!(world.taken().await.contains(&104) || world.count_prepared().await == 1)
         }
-        Ok(Preparation::No { .. }) | Err(ResourceError::Unavailable { .. }) => {}
+        Ok(Preparation::NoWith(_)) | Err(ResourceError::Unavailable { .. }) => {}
         other => panic!("{other:?}"),
     }
     manager.abort(transaction(104), None).await.unwrap();

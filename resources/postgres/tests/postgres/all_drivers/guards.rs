@@ -58,7 +58,7 @@ async fn a_later_operation_runs_only_while_the_sql_transaction_is_open() {
         assert!(world.taken().await.is_empty(), "{first:?}");
         match (is_open, vote) {
             (true, Preparation::Yes { .. }) => {}
-            (false, Preparation::No { reason }) if reason.contains("ended its SQL transaction") => {}
+            (false, Preparation::NoWith(reason)) if reason.contains("ended its SQL transaction") => {}
             (_, vote) => panic!("{first:?}: {vote:?}"),
         }
     }

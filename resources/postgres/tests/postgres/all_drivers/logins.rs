@@ -197,7 +197,7 @@ async fn a_retry_finds_marks_that_have_moved_to_another_schema() {
     let migration = "create schema marks_home; alter table unanimo_marks set schema marks_home";
     world.client.batch_execute(migration).await.unwrap();
     let reason = no(&postgres, 2, take_seat(2)).await;
-    assert!(reason.starts_with(unanimo_core::BUSY), "{reason}");
+    assert!(reason.cause() == unanimo_core::Cause::Busy, "{reason}");
     commit(&postgres, 3, yes(&postgres, 3, take_seat(2)).await).await;
     assert_eq!(world.taken().await, [1, 2]);
 }

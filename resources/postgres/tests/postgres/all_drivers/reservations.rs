@@ -105,7 +105,7 @@ async fn a_refused_reservation_rolls_back_and_says_whether_to_retry() {
     let redo = yes(&manager, 2, Plan::new([&[], &[SELL], &[]]).bytes()).await;
     let extended = manager.extend(transaction(2), redo.clone(), take_lamp()).await;
     assert!(
-        matches!(extended.unwrap(), Preparation::No { reason } if reason.contains("Postgres::operation"))
+        matches!(extended.unwrap(), Preparation::NoWith(reason) if reason.contains("Postgres::operation"))
     );
     commit(&manager, 2, redo).await;
     assert_eq!(world.lamps().await, (20, 1));

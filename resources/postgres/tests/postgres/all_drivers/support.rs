@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
-use unanimo_core::{Timestamp, TransactionId};
+use unanimo_core::{Reason, Timestamp, TransactionId};
 use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceError, ResourceManager};
@@ -246,7 +246,9 @@ pub(crate) fn take_seat(seat: i32) -> Bytes {
 /// The vote of the resource manager.
 pub(crate) async fn vote(postgres: &impl ResourceManager, number: u64, operation: Bytes) -> Preparation {
     match postgres.prepare(transaction(number), operation).await.unwrap() {
-        Preparation::Yes { redo } => postgres.vote(transaction(number), redo).await.unwrap(),
+        Preparation::Yes { redo } | Preparation::YesWith { redo, .. } => {
+            postgres.vote(transaction(number), redo).await.unwrap()
+        }
         refused => refused,
     }
 }
@@ -260,9 +262,9 @@ pub(crate) async fn yes(postgres: &impl ResourceManager, number: u64, operation:
 }
 
 /// Expects a No vote, and returns its reason.
-pub(crate) async fn no(postgres: &impl ResourceManager, number: u64, operation: Bytes) -> String {
+pub(crate) async fn no(postgres: &impl ResourceManager, number: u64, operation: Bytes) -> Reason {
     match vote(postgres, number, operation).await {
-        Preparation::No { reason } => reason,
+        Preparation::NoWith(reason) => reason,
         other => panic!("{other:?}"),
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
-use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
+use unanimo_participant::{Bytes, Cause, ResourceError, ResourceManager as _};
 use unanimo_postgres::{BoxError, Reservation, Vote};
 
 use crate::driver::{Connection, Postgres};
@@ -44,7 +44,7 @@ impl Reservation<Connection> for PlansWithFees {
 }
 
 #[tokio::test]
-async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
+async fn an_operation_with_an_unknown_field_is_not_understood() {
     let world = World::with_stock("unknown_field").await;
     let prepared = no(&world.start().await, 1, with_fee(&take_seat(1))).await;
     let manager = world.reserving().await;
@@ -54,9 +54,9 @@ async fn an_operation_with_an_unknown_field_is_refused_as_busy() {
     let Vote::No { reason: held } = held.unwrap() else {
         panic!("the hold is taken");
     };
-    for reason in [prepared, reserved, held.to_string()] {
+    for reason in [prepared, reserved, held] {
         assert!(
-            reason.starts_with("busy:") && reason.contains("\"fee\""),
+            reason.cause() == Cause::NotUnderstood && reason.contains("\"fee\""),
             "{reason}"
         );
     }

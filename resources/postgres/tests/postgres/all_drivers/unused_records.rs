@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio_postgres::Client;
 use unanimo_core::RequestHash;
-use unanimo_participant::shared_journal::{CLOSED, Lookup, Promise, SharedJournal};
+use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
 use crate::driver::Postgres;
@@ -89,7 +89,7 @@ async fn an_unused_record_promises_nothing_and_is_replaced_or_deleted_with_its_c
     world
         .wait_until("select count(*) = 0 from unanimo_promises")
         .await;
-    let reason = CLOSED.to_owned();
+    let reason = unanimo_core::Reason::closed();
     assert_eq!(service.promise(1).await, Promise::No { reason });
     assert_eq!(world.taken().await, [2]);
 }

@@ -1,4 +1,4 @@
-//! The operations of a service, with their types erased.
+//! A service's functions for SQL transactions, with their types erased.
 
 use std::sync::Arc;
 
@@ -6,8 +6,9 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use serde::de::DeserializeOwned;
 use unanimo_core::Vote;
-use unanimo_participant::{Bytes, parse_operation, refusal_reason};
-use unanimo_sql::BoxError;
+
+use super::BoxError;
+use crate::{Bytes, parse_operation, refusal_reason};
 
 /// A service's function for an SQL transaction: an `async` function or closure that takes the connection, and
 /// the operation if there is one.
@@ -58,23 +59,16 @@ where
 }
 
 /// The result of an operation.
-pub(crate) type VoteResult = Result<Vote, BoxError>;
+pub type VoteResult = Result<Vote, BoxError>;
 
 /// The service's function that executes an operation, given as bytes.
-pub(crate) type Run<C> = Arc<dyn for<'a> Fn(&'a mut C, Bytes) -> BoxFuture<'a, VoteResult> + Send + Sync>;
+pub type Run<C> = Arc<dyn for<'a> Fn(&'a mut C, Bytes) -> BoxFuture<'a, VoteResult> + Send + Sync>;
 
 /// The queries of one call in an interactive transaction.
-pub(crate) type BoxedQueries<C> = Box<dyn for<'a> FnOnce(&'a mut C) -> BoxFuture<'a, VoteResult> + Send>;
-
-/// The default operation function, which votes No. Its vote still needs the branch's lock, because another
-/// process may have an operation function, and may have promised the branch.
-pub(crate) fn refuse_all<C>() -> Run<C> {
-    let reason = "this service accepts no one-shot operations: it only joins interactive transactions";
-    Arc::new(move |_, _| ready(Ok(Vote::no(reason))).boxed())
-}
+pub type BoxedQueries<C> = Box<dyn for<'a> FnOnce(&'a mut C) -> BoxFuture<'a, VoteResult> + Send>;
 
 /// Wraps a function whose operations are JSON.
-pub(crate) fn json<C, O, F>(run: F) -> Run<C>
+pub fn json<C, O, F>(run: F) -> Run<C>
 where
     C: Send + 'static,
     O: DeserializeOwned,
@@ -82,12 +76,12 @@ where
 {
     Arc::new(move |sql, operation| match parse_operation(&operation) {
         Ok(operation) => run.clone().run(sql, (operation,)).boxed(),
-        Err(error) => ready(Ok(Vote::no(refusal_reason(&error)))).boxed(),
+        Err(error) => ready(Ok(refusal_reason(&error).into())).boxed(),
     })
 }
 
 /// Wraps a function that takes its operations as raw bytes.
-pub(crate) fn bytes<C, F>(run: F) -> Run<C>
+pub fn bytes<C, F>(run: F) -> Run<C>
 where
     C: Send + 'static,
     F: for<'a> Queries<'a, C, (Bytes,), Read = Vote> + Clone + Sync + 'static,

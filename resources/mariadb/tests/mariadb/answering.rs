@@ -1,0 +1,40 @@
+//! What the suite's tests of answers need of MariaDB and MySQL.
+
+use mysql_async::prelude::Queryable as _;
+pub(crate) use unanimo_mariadb::{BoxError, Sql};
+use unanimo_mariadb::{MariaDb, MariaDbOptions, Reservation, Reservations, Vote};
+
+use crate::per_database::answers::Named;
+use crate::support::connect_with_retry;
+pub(crate) use crate::support::connect_xa as connect;
+
+pub(crate) const PREPARES_WITHOUT_FOLDER: bool = false;
+pub(crate) const KEPT_LOCKS: [&str; 2] = ["for update", "lock in share mode"];
+pub(crate) const RAISE: &str = "signal sqlstate '45000' set message_text = 'sold out'";
+
+pub(crate) async fn execute(sql: &mut Sql, statement: &str) -> Result<(), BoxError> {
+    Ok(sql.query_drop(statement).await?)
+}
+
+pub(crate) async fn connect_reserving(options: MariaDbOptions) -> Reservations<Answering> {
+    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    server.reservation(Answering)
+}
+
+pub(crate) struct Answering;
+
+impl Reservation for Answering {
+    type Operation = Named;
+
+    async fn reserve(&self, sql: &mut Sql, Named::Work(work): &Named) -> Result<Vote, BoxError> {
+        work.run(sql).await
+    }
+
+    async fn confirm(&self, _: &mut Sql, _: &Named) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    async fn cancel(&self, sql: &mut Sql, _: &Named) -> Result<(), BoxError> {
+        execute(sql, "update stock set free = free + 1 where item = 'lamp'").await
+    }
+}

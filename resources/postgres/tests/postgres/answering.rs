@@ -1,0 +1,87 @@
+//! What the suite's tests of answers need of PostgreSQL, and the results in its separate records.
+
+use unanimo_core::RequestHash;
+use unanimo_harness::retry_until_ok;
+use unanimo_participant::ResourceManager;
+use unanimo_participant::shared_journal::{Lookup, Promise};
+pub(crate) use unanimo_postgres::{BoxError, Sql};
+use unanimo_postgres::{Postgres, PostgresOptions, Reservation, Reservations, Vote};
+
+pub(crate) use crate::driver::execute;
+use crate::per_database::answers::Named;
+use crate::support::{Plan, World, journal_of, take_seat, transaction};
+
+pub(crate) const PREPARES_WITHOUT_FOLDER: bool = true;
+pub(crate) const KEPT_LOCKS: [&str; 2] = ["for update", "for share"];
+pub(crate) const RAISE: &str = "do $$ begin raise exception 'sold out'; end $$";
+
+pub(crate) async fn connect(options: PostgresOptions) -> Postgres {
+    Postgres::connect_with(options).await.unwrap()
+}
+
+pub(crate) async fn connect_reserving(options: PostgresOptions) -> Reservations<Answering> {
+    connect(options).await.reservation(Answering)
+}
+
+pub(crate) struct Answering;
+
+impl Reservation for Answering {
+    type Operation = Named;
+
+    async fn reserve(&self, sql: &mut Sql, Named::Work(work): &Named) -> Result<Vote, BoxError> {
+        work.run(sql).await
+    }
+
+    async fn confirm(&self, _: &mut Sql, _: &Named) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    async fn cancel(&self, sql: &mut Sql, _: &Named) -> Result<(), BoxError> {
+        execute(sql, "update stock set free = free + 1 where item = 'lamp'").await
+    }
+}
+
+/// The first run loses its session, and writes its record only after the second run has promised.
+async fn check_late_record(world: &World, [first, second]: [impl ResourceManager; 2], operation: &[u8]) {
+    let (first_journal, second_journal) = (journal_of(&first).await, journal_of(&second).await);
+    let (id, hash) = (transaction(1), RequestHash::NONE);
+    first.prepare(id, operation.to_vec().into()).await.unwrap();
+    world
+        .run("select pg_terminate_backend(pid) from pg_locks where relation = 'seats'::regclass")
+        .await;
+    retry_until_ok("the branch is unlocked", async || {
+        second.prepare(id, operation.to_vec().into()).await
+    })
+    .await;
+    let promised = second_journal.promise(id, hash, "second".into()).await;
+    assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
+    let late = first_journal.promise(id, hash, "first".into()).await;
+    assert!(!matches!(late, Ok(Promise::Yes(_))), "{late:?}");
+    match first_journal.find(id).await.unwrap() {
+        Lookup::Promised { record, .. } => assert_eq!(record, "second"),
+        found => panic!("{found:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_late_record_of_lost_work_does_not_replace_that_of_a_promise() {
+    let shared = |world: &World| {
+        let mut options = world.options();
+        options.shares_journal = true;
+        options
+    };
+    let world = World::new("late_record").await;
+    let processes = [
+        world.start_with(shared(&world)).await,
+        world.start_with(shared(&world)).await,
+    ];
+    check_late_record(&world, processes, &take_seat(1)).await;
+
+    let world = World::new("late_reservation").await;
+    let processes = [
+        world.reserving_with(shared(&world)).await,
+        world.reserving_with(shared(&world)).await,
+    ];
+    let plan = Plan::new([&["insert into seats values (1, 'a')"], &[], &[]]);
+    check_late_record(&world, processes, &plan.bytes()).await;
+}
