@@ -17,6 +17,9 @@ use crate::mutants::{self, Mutant};
 use crate::reason::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE, UNFINISHED};
 use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, RequestHash, Timestamp, TransactionId, Vote};
 
+const MIXED: &str = "only some calls of the transaction had the header unanimo-call: a proxy drops it, or the \
+                     context was copied into another client";
+
 fn refused(reason: impl Into<Reason>) -> JoinAnswer {
     JoinAnswer::Refused {
         reason: reason.into(),
@@ -105,6 +108,11 @@ pub(super) fn join(
         Phase::Joined { work, .. } if now >= request.deadline => {
             let reply = smallvec![BranchEffect::AnswerJoin(refused(EXPIRED))];
             release(transaction, work, EXPIRED, reply)
+        }
+        // No receipt covers an operation without a number, so it would commit unseen beside numbered ones.
+        Phase::Joined { work, receipt, .. } if receipt.is_some() != id.is_some() => {
+            let reply = smallvec![BranchEffect::AnswerJoin(refused(Reason::failed(MIXED)))];
+            release(transaction, work, Reason::failed(MIXED), reply)
         }
         Phase::Unknown => joining(request, None, None, BranchEffect::Join(operation)),
         Phase::Joined { work, receipt, .. } => {
