@@ -62,6 +62,7 @@ pub enum Mutant {
     F3,
     F4,
     F5,
+    F6,
 }
 
 /// Whether the bug is enabled in this process.
@@ -142,7 +143,7 @@ impl Mutant {
     ];
 
     /// The mutants of the full-stack simulation.
-    pub const FULL_STACK: [Self; 5] = [Self::F1, Self::F2, Self::F3, Self::F4, Self::F5];
+    pub const FULL_STACK: [Self; 6] = [Self::F1, Self::F2, Self::F3, Self::F4, Self::F5, Self::F6];
 
     /// The mutant with this name, such as `M4`.
     pub fn named(name: &str) -> Option<Self> {
@@ -211,6 +212,7 @@ impl Mutant {
             Self::F3 => "a stream to another node is connected before there is anything to send",
             Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
+            Self::F6 => "a service leaves the reports of its nested calls out of its reply",
         }
     }
 }

@@ -5,6 +5,8 @@
 //!                            version;cluster;transaction;deadline;remaining_ms;tag
 //! request   unanimo-call:    4
 //!                            the call's number, unique in the transaction; absent below level 6
+//! request   unanimo-path:    orders,stock
+//!                            the participants whose handlers wait for this call; absent if there are none
 //! reply     unanimo-branch:  2;shop;019aa5e2-…;seats;3;joined;4;1;5be2c7a1900d4f62
 //!                            version;cluster;transaction;participant;generation;state;call;operations;tag
 //!                            for a call without a number: version 1, without call and operations
@@ -13,7 +15,8 @@
 //! ```
 //!
 //! The number has a header of its own, so that a service that does not know it can still take part. A reply
-//! may have several reports, in several headers or separated by commas.
+//! may have several reports, in several headers or separated by commas. [`CallReports`](crate::CallReports)
+//! reads them, and also a third form, which summarises a call.
 //!
 //! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption,
 //! truncation and manual edits. It is not a signature: computing it needs no key. TLS and the services' own
@@ -29,12 +32,15 @@ use thiserror::Error;
 use tonic::{Code, Status};
 use unanimo_core::{CallNumber, ClusterId, Generation, ParticipantId, Timestamp, TransactionId};
 
+use crate::call_summary::CallSummary;
 use crate::{ErrorReason, refusal};
 
 /// Metadata key of the context in a request.
 pub const CONTEXT_KEY: &str = "unanimo-context";
 /// Metadata key of the [`CallNumber`] in a request.
 pub const CALL_KEY: &str = "unanimo-call";
+/// Metadata key of the participants whose handlers wait for a nested call.
+pub const PATH_KEY: &str = "unanimo-path";
 /// Metadata key of the branch report in a reply.
 pub const BRANCH_KEY: &str = "unanimo-branch";
 /// Metadata key of a reply's hold time in milliseconds, counted from the first call that joined. Sent only if
@@ -45,8 +51,8 @@ pub const JOIN_LIMIT_KEY: &str = "unanimo-hold-ms";
 const VERSION: &str = "1";
 /// Format version of the report on a numbered call.
 const NUMBERED_VERSION: &str = "2";
-/// Maximum length of a value. Valid ones are shorter: two names of 64 bytes, an id and numbers.
-const MAX_VALUE_BYTES: usize = 512;
+/// Maximum length of a value. Valid ones are shorter: the longest is a summary with a text and a refusal.
+const MAX_VALUE_BYTES: usize = 4096;
 
 /// The transaction that a call belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,8 +188,7 @@ impl From<BadContext> for Status {
 pub fn refuse_call<B: Default>(request: &HeaderMap, error: Status) -> http::Response<B> {
     let code = error.code();
     let mut reply = error.into_http();
-    let content_type = request.get(CONTENT_TYPE);
-    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+    if is_grpc(request) {
         return reply;
     }
     reply.headers_mut().remove(CONTENT_TYPE);
@@ -192,6 +197,12 @@ pub fn refuse_call<B: Default>(request: &HeaderMap, error: Status) -> http::Resp
         _ => StatusCode::BAD_REQUEST,
     };
     reply
+}
+
+/// Whether these are the headers of a gRPC call.
+pub fn is_grpc(request: &HeaderMap) -> bool {
+    let content_type = request.get(CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 impl Context {
@@ -225,6 +236,22 @@ impl Context {
         headers.remove(CONTEXT_KEY);
         headers.remove(CALL_KEY);
         Ok(Some((context, call)))
+    }
+
+    /// Takes the participants whose handlers wait for a call out of its headers.
+    pub fn take_path(headers: &mut HeaderMap) -> Result<Vec<ParticipantId>, BadContext> {
+        let malformed = |field| BadContext::Malformed { key: PATH_KEY, field };
+        let path = single_value(headers, PATH_KEY)?.filter(|path| !path.is_empty());
+        let names = path.into_iter().flat_map(|path| path.split(','));
+        let names = names.take(CallNumber::MAX_PARTS).map(|name| name.trim().parse());
+        let path: Vec<_> = names
+            .collect::<Result<_, _>>()
+            .map_err(|_| malformed("participant"))?;
+        if path.len() == CallNumber::MAX_PARTS {
+            return Err(malformed("length"));
+        }
+        headers.remove(PATH_KEY);
+        Ok(path)
     }
 
     /// Parses a context for this cluster, and refuses one whose deadline has passed.
@@ -273,12 +300,12 @@ impl BranchReport {
         )
     }
 
-    /// Parses all reports in the headers of a reply.
+    /// Parses all reports on branches in the headers of a reply.
     pub fn all_in(headers: &HeaderMap) -> impl Iterator<Item = Result<Self, BadContext>> {
-        // A value that is not ASCII is read as an empty one, which is malformed.
-        let values = headers.get_all(BRANCH_KEY).iter();
-        let reports = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
-        reports.map(|text| Self::from_wire(text.trim()))
+        let reports = split_reports(report_values(headers));
+        reports
+            .filter(|text| !CallSummary::is_form_of(text))
+            .map(Self::from_wire)
     }
 
     /// Parses a report.
@@ -311,7 +338,7 @@ impl BranchReport {
 impl BranchState {
     const ALL: [Self; 3] = [Self::Untouched, Self::Joined, Self::Refused];
 
-    const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Untouched => "untouched",
             Self::Joined => "joined",
@@ -319,9 +346,23 @@ impl BranchState {
         }
     }
 
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.as_str() == text)
     }
+}
+
+/// The values of `unanimo-branch`. One that is not ASCII is read as an empty one, which is malformed.
+pub(crate) fn report_values(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(BRANCH_KEY).iter();
+    values.map(|value| value.to_str().unwrap_or_default())
+}
+
+/// The single reports in values of `unanimo-branch`.
+pub(crate) fn split_reports<'a>(values: impl IntoIterator<Item = &'a str>) -> impl Iterator<Item = &'a str> {
+    values
+        .into_iter()
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
 }
 
 /// The value of a header that may be given once.
@@ -335,14 +376,14 @@ fn single_value<'a>(headers: &'a HeaderMap, key: &'static str) -> Result<Option<
 }
 
 /// Prepends the version to the fields, and appends the tag.
-fn seal(key: &'static str, version: &str, fields: &[&str]) -> String {
+pub(crate) fn seal(key: &'static str, version: &str, fields: &[&str]) -> String {
     let body = format!("{version};{}", fields.join(";"));
     let tag = tag(key, &body);
     format!("{body};{tag}")
 }
 
 /// Checks version and tag, and returns the fields between them.
-fn open<'a, const N: usize>(
+pub(crate) fn open<'a, const N: usize>(
     key: &'static str,
     expected: &str,
     text: &'a str,

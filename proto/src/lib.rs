@@ -12,6 +12,7 @@
 //! | [`storage`] | The same conversions for records on disk. |
 //! | [`ErrorReason`] | Why a call was refused, and what the caller may conclude. |
 //! | [`identity`], [`Context`] | Metadata: a cluster's identity, and an interactive transaction's context. |
+//! | [`CallReports`] | What the replies to the calls of an interactive transaction add up to. |
 //!
 //! Protobuf leaves every field optional, and the types of this crate do not. Everything from the network or
 //! the disk is parsed here, once, so no other crate checks a field.
@@ -36,15 +37,19 @@
 pub mod identity;
 pub mod storage;
 
+mod call_reports;
+mod call_summary;
 mod codec;
 mod context;
 mod convert;
+mod doom;
 mod error;
 mod metadata;
 
+pub use call_reports::CallReports;
 pub use context::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context,
-    JOIN_LIMIT_KEY, refuse_call,
+    JOIN_LIMIT_KEY, PATH_KEY, is_grpc, refuse_call,
 };
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration,
@@ -56,6 +61,7 @@ pub use convert::{
     receipts_from_wire, receipts_to_wire, trace_from_wire, trace_to_wire, transaction_from_wire,
     whole_milliseconds,
 };
+pub use doom::Doom;
 pub use error::{
     ErrorReason, definite, describe, forbidden, is_tls_required, reason_of, refusal, refused, retry_after,
     tls_required, with_retry_after,

@@ -65,11 +65,17 @@ pub struct CallNumber(Vec<u32>);
 pub struct CallNumberError;
 
 impl CallNumber {
-    const MAX_PARTS: usize = 16;
+    /// How deep calls may nest.
+    pub const MAX_PARTS: usize = 16;
 
     /// The number of a call that the initiator makes.
     pub fn new(number: u32) -> Self {
         Self(vec![number])
+    }
+
+    /// The number of a call that this call's handler makes. None if it would have too many parts.
+    pub fn nested(&self, number: u32) -> Option<Self> {
+        [self.parts(), &[number]].concat().try_into().ok()
     }
 
     /// The numbers between the dots.

@@ -91,7 +91,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         }
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
-        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 => Vec::new(),
+        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 | Mutant::F6 => Vec::new(),
     }
 }
 

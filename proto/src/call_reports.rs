@@ -1,0 +1,516 @@
+//! Folds the replies to the calls of an interactive transaction into its members, their receipts, and a doom.
+//!
+//! Three parties do this. An initiator folds the replies to its calls, and commits with the result. A node
+//! does it for an initiator that only collects the values of `unanimo-branch`. A service folds the replies to
+//! the calls that its handler makes, and [passes the result on](CallReports::to_reply) in its own reply. So
+//! the initiator learns of every branch, however deep the call that joined it.
+//!
+//! If a proxy repeats a call, its handler runs twice, and both runs make a call 3.1. The initiator sees the
+//! reply of one run, which lists only what the calls of that run have joined. A branch takes 3.1 once, so
+//! work of the other run either makes a call of this run fail, or is missing from the receipt, or lies at a
+//! participant that is no member. In no case does it commit (R9).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::{HeaderMap, StatusCode};
+use tonic::Code;
+use unanimo_core::mutants::{self, Mutant};
+use unanimo_core::{
+    CallNumber, Cause, ClusterId, Generation, Members, ParticipantId, Reason, Receipt, Receipts,
+    TransactionId,
+};
+
+use crate::call_summary::{CallSummary, Finding};
+use crate::context::{report_values, split_reports};
+use crate::{BRANCH_KEY, BranchReport, BranchState, Doom};
+
+/// What the replies so far say about one transaction.
+#[derive(Clone, Debug)]
+pub struct CallReports {
+    cluster: ClusterId,
+    transaction: TransactionId,
+    generations: BTreeMap<ParticipantId, Generation>,
+    /// The reports that do not say `untouched`.
+    work: Vec<BranchReport>,
+    setback: Option<Reason>,
+    doom: Option<Doom>,
+}
+
+/// The status of a reply that is an error of HTTP or gRPC.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ErrorStatus {
+    text: String,
+    cause: Cause,
+}
+
+impl ErrorStatus {
+    /// None if the call has succeeded. The error of a streaming method may come too late, in the trailers.
+    fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
+        if status.is_client_error() || status.is_server_error() {
+            let cause = match status.as_u16() {
+                408 | 429 | 502..=504 => Cause::Busy,
+                400..500 => Cause::Refused,
+                _ => Cause::Failed,
+            };
+            let text = format!("HTTP status {status}");
+            return Some(Self { text, cause });
+        }
+        let code = Code::from_bytes(headers.get("grpc-status")?.as_bytes());
+        let cause = match code {
+            Code::Ok => return None,
+            Code::Unavailable
+            | Code::ResourceExhausted
+            | Code::DeadlineExceeded
+            | Code::Aborted
+            | Code::Cancelled => Cause::Busy,
+            Code::Unknown | Code::Internal | Code::DataLoss | Code::Unimplemented => Cause::Failed,
+            _ => Cause::Refused,
+        };
+        let text = format!("gRPC status {code:?}");
+        Some(Self { text, cause })
+    }
+}
+
+impl CallReports {
+    /// The limit for the reports on branches in one reply. With its summaries the header then still fits the
+    /// 16 KiB that HTTP libraries commonly accept.
+    pub const MAX_REPLY_BYTES: usize = 8 * 1024;
+
+    /// The state before the first reply.
+    pub fn new(cluster: ClusterId, transaction: TransactionId) -> Self {
+        Self {
+            cluster,
+            transaction,
+            generations: BTreeMap::new(),
+            work: Vec::new(),
+            setback: None,
+            doom: None,
+        }
+    }
+
+    /// Notes the reply to a call.
+    pub fn note_reply(&mut self, call: &CallNumber, status: StatusCode, headers: &HeaderMap) {
+        let error = ErrorStatus::of(status, headers);
+        self.note_reports(Some(call), report_values(headers), error.as_ref());
+    }
+
+    /// Notes values of `unanimo-branch` that an initiator has collected from its replies. Only the initiator
+    /// knows whether a call had no reply, or an error status.
+    ///
+    /// # Errors
+    ///
+    /// The problem, if there is no value, or if one is malformed or about another transaction. The transaction
+    /// is then doomed, too.
+    pub fn note_values<'a>(&mut self, values: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+        self.note_reports(None, values, None).map_or(Ok(()), Err)
+    }
+
+    /// Returns the first problem with the reports. The valid ones count all the same, so that the abort
+    /// reaches their participants.
+    fn note_reports<'a>(
+        &mut self,
+        call: Option<&CallNumber>,
+        values: impl IntoIterator<Item = &'a str>,
+        error: Option<&ErrorStatus>,
+    ) -> Option<String> {
+        let (summaries, branches): (Vec<_>, Vec<_>) =
+            split_reports(values).partition(|report| CallSummary::is_form_of(report));
+        let mut problem =
+            (summaries.is_empty() && branches.is_empty()).then(|| format!("{BRANCH_KEY} is missing"));
+        // The summaries come first, because they know the cause.
+        for summary in summaries {
+            let noted = self.note_summary(call, summary);
+            problem = problem.or(noted.err());
+        }
+        for branch in branches {
+            let noted = self.note_branch(call, branch, error);
+            problem = problem.or(noted.err());
+        }
+        if let Some(problem) = &problem {
+            let cause = error.map(|error| error.cause).filter(|cause| cause.may_pass());
+            self.note_doom(Doom::Unreported {
+                problem: error.map_or(problem.clone(), |error| format!("{problem}; {}", error.text)),
+                cause: cause.unwrap_or(Cause::Failed),
+            });
+        }
+        if let (Some(call), Some(error)) = (call, error) {
+            self.note_setback(Reason::new(
+                error.cause,
+                format!("call {call} failed with {}", error.text),
+            ));
+        }
+        problem
+    }
+
+    fn note_summary(&mut self, call: Option<&CallNumber>, report: &str) -> Result<(), String> {
+        let summary = CallSummary::from_wire(report).map_err(|error| error.to_string())?;
+        self.check_subject(&summary.cluster, summary.transaction, Some(&summary.call), call)?;
+        match summary.finding {
+            Finding::Nothing => {}
+            Finding::Setback(reason) => self.note_setback(reason),
+            Finding::Doom(Some(participant), reason) => self.note_doom(Doom::Refused { participant, reason }),
+            Finding::Doom(None, reason) => self.note_doom(Doom::InCall {
+                call: summary.call,
+                reason,
+            }),
+        }
+        Ok(())
+    }
+
+    fn note_branch(
+        &mut self,
+        call: Option<&CallNumber>,
+        report: &str,
+        error: Option<&ErrorStatus>,
+    ) -> Result<(), String> {
+        let report = BranchReport::from_wire(report).map_err(|error| error.to_string())?;
+        let named = report.work.as_ref().map(|work| &work.call);
+        self.check_subject(&report.cluster, report.transaction, named, call)?;
+        let participant = report.participant.clone();
+        let known = self.generations.get(&participant);
+        let doom = match (report.state, call, error) {
+            // Joined work is kept only in memory, so a new generation has lost it.
+            _ if known.is_some_and(|known| *known != report.generation) => {
+                Some(Doom::Restarted { participant })
+            }
+            (BranchState::Untouched, ..) => None,
+            (BranchState::Refused, ..) => Some(Doom::Refused {
+                participant,
+                reason: Reason::failed("it failed or its outcome is unknown, and the reply names no cause"),
+            }),
+            // No receipt would tell the work of two runs of the calling handler apart.
+            (BranchState::Joined, Some(call), _) if named.is_none() && call.parts().len() > 1 => {
+                let text = format!(
+                    "{participant} has joined a nested call without its number: upgrade its library, and let \
+                     proxies pass the header unanimo-call"
+                );
+                Some(Doom::InCall {
+                    call: call.clone(),
+                    reason: Reason::failed(text),
+                })
+            }
+            (BranchState::Joined, _, error) => error.map(|error| Doom::Failed {
+                participant,
+                status: error.text.clone(),
+                cause: error.cause,
+            }),
+        };
+        if let Some(doom) = doom {
+            self.note_doom(doom);
+        }
+        if report.state != BranchState::Untouched {
+            self.generations
+                .insert(report.participant.clone(), report.generation);
+            self.work.push(report);
+        }
+        Ok(())
+    }
+
+    /// Checks that a report is about this transaction, and about `call` or a call on its behalf.
+    fn check_subject(
+        &self,
+        cluster: &ClusterId,
+        transaction: TransactionId,
+        named: Option<&CallNumber>,
+        call: Option<&CallNumber>,
+    ) -> Result<(), String> {
+        if (cluster, transaction) != (&self.cluster, self.transaction) {
+            return Err(format!(
+                "the report names transaction {transaction} of cluster {cluster}"
+            ));
+        }
+        match named.zip(call) {
+            Some((named, call)) if !named.is_within(call) => {
+                Err(format!("the report names call {named} instead of {call}"))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Notes that the transaction can only be aborted. The first reason stays: later ones often follow from
+    /// it.
+    pub fn note_doom(&mut self, doom: Doom) {
+        self.doom.get_or_insert(doom);
+    }
+
+    /// Notes a failure that has left the transaction unchanged. A service's refusal is none: it is an answer.
+    pub fn note_setback(&mut self, reason: Reason) {
+        if self.doom.is_none() && reason.cause() != Cause::Refused {
+            self.setback.get_or_insert(reason);
+        }
+    }
+
+    /// The participants that may hold work.
+    pub fn members(&self) -> Members {
+        self.generations.keys().cloned().collect()
+    }
+
+    /// What each member must hold. A member has no receipt if its calls had no numbers.
+    pub fn receipts(&self) -> Receipts {
+        let mut receipts = Receipts::new();
+        for report in &self.work {
+            if let Some(work) = report.work.as_ref().filter(|work| work.operations > 0) {
+                let receipt = receipts.entry(report.participant.clone());
+                let receipt = receipt.or_insert_with(|| Receipt::new(report.generation));
+                receipt.calls.insert(work.call.clone(), work.operations);
+            }
+        }
+        receipts
+    }
+
+    /// Why the transaction can only be aborted. None if it may commit.
+    pub fn doom(&self) -> Option<&Doom> {
+        self.doom.as_ref()
+    }
+
+    /// The first failure that came before any doom and left the transaction unchanged, such as a call to a
+    /// service that is restarting. The transaction may commit without that call. But a refusal may be a mere
+    /// consequence of the failure, so it must not become the answer under a key.
+    pub fn setback(&self) -> Option<&Reason> {
+        self.setback.as_ref()
+    }
+
+    /// Whether a caller has to see the reply of a handler with these calls and `own` branches.
+    pub fn has_effect(&self, own: &[BranchReport]) -> bool {
+        let mut reports = own.iter().chain(&self.work);
+        self.doom.is_some() || reports.any(|report| report.state != BranchState::Untouched)
+    }
+
+    /// The value of `unanimo-branch` for the reply to `call`, whose handler has made the calls that are noted
+    /// here. `own` are the reports on the service's own branches, none if it is no participant.
+    ///
+    /// All reports are in one value, because some libraries return only the first of several. It is empty if
+    /// a service that is no participant got a call without a number, which then counts as unreported.
+    pub fn to_reply(&self, call: Option<&CallNumber>, own: &[BranchReport]) -> String {
+        let nested = if mutants::is_on(Mutant::F6) {
+            &[][..]
+        } else {
+            &self.work[..]
+        };
+        let mut reports: Vec<_> = own.iter().chain(nested).cloned().collect();
+        if reports
+            .iter()
+            .any(|report| report.state != BranchState::Untouched)
+        {
+            reports.retain(|report| report.state != BranchState::Untouched);
+        }
+        // A caller that does not number its calls reads no summary.
+        let Some(call) = call else {
+            for report in reports.iter_mut().filter(|_| self.doom.is_some()) {
+                report.state = BranchState::Refused;
+            }
+            return reports
+                .iter()
+                .map(BranchReport::to_wire)
+                .collect::<Vec<_>>()
+                .join(",");
+        };
+        let (mut values, excess) = within_limit(call, &reports);
+        let setback = self
+            .setback
+            .clone()
+            .map(|reason| (call.clone(), Finding::Setback(reason)));
+        let doom = self.doom.as_ref().or(excess.as_ref());
+        let mut findings: Vec<_> = setback.into_iter().collect();
+        findings.extend(doom.map(|doom| CallSummary::describe(call, doom)));
+        if values.is_empty() && findings.is_empty() {
+            findings.push((call.clone(), Finding::Nothing));
+        }
+        values.extend(findings.into_iter().map(|(call, finding)| {
+            let summary = CallSummary {
+                cluster: self.cluster.clone(),
+                transaction: self.transaction,
+                call,
+                finding,
+            };
+            summary.to_wire()
+        }));
+        values.join(",")
+    }
+}
+
+/// Encodes the reports for the reply to `call`. If they exceed the limit, returns a doom, and one report for
+/// each participant that fits, so that the abort reaches it.
+fn within_limit(call: &CallNumber, reports: &[BranchReport]) -> (Vec<String>, Option<Doom>) {
+    let limit = CallReports::MAX_REPLY_BYTES;
+    let values: Vec<_> = reports.iter().map(BranchReport::to_wire).collect();
+    let bytes: usize = values.iter().map(|value| value.len() + 1).sum();
+    if bytes <= limit {
+        return (values, None);
+    }
+    let (mut named, mut kept_bytes) = (BTreeSet::new(), 0);
+    let firsts = reports
+        .iter()
+        .zip(values)
+        .filter(|(report, _)| named.insert(&report.participant));
+    let kept = firsts.map(|(_, value)| value).take_while(|value| {
+        kept_bytes += value.len() + 1;
+        kept_bytes <= limit
+    });
+    let text = format!(
+        "the {} reports of its reply have {bytes} bytes, the limit is {limit}; make fewer nested calls",
+        reports.len()
+    );
+    let doom = Doom::InCall {
+        call: call.clone(),
+        reason: Reason::failed(text),
+    };
+    (kept.collect(), Some(doom))
+}
+
+#[cfg(test)]
+mod tests {
+    use unanimo_core::Timestamp;
+
+    use super::*;
+    use crate::CallWork;
+
+    fn new() -> CallReports {
+        let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 7);
+        CallReports::new("shop".parse().unwrap(), transaction)
+    }
+
+    fn report(participant: &str, call: &str, state: BranchState) -> BranchReport {
+        BranchReport {
+            cluster: new().cluster,
+            transaction: new().transaction,
+            participant: participant.parse().unwrap(),
+            generation: Generation(1),
+            state,
+            work: call.parse().ok().map(|call| CallWork {
+                call,
+                operations: u32::from(state == BranchState::Joined),
+            }),
+        }
+    }
+
+    fn joined(participant: &str, call: &str) -> String {
+        report(participant, call, BranchState::Joined).to_wire()
+    }
+
+    fn note(reports: &mut CallReports, call: &str, status: u16, value: &str) {
+        let mut headers = HeaderMap::new();
+        if !value.is_empty() {
+            headers.insert(BRANCH_KEY, value.parse().unwrap());
+        }
+        reports.note_reply(&call.parse().unwrap(), status.try_into().unwrap(), &headers);
+    }
+
+    /// What a node learns from the reply to call 3, whose handler is no participant.
+    fn passed_on(handler: &CallReports) -> CallReports {
+        let mut initiator = new();
+        let reply = handler.to_reply(Some(&CallNumber::new(3)), &[]);
+        assert!(reply.len() < 14 * 1024 && reply.is_ascii(), "{reply}");
+        initiator.note_values([reply.as_str()]).unwrap();
+        initiator
+    }
+
+    #[test]
+    fn nested_work_reaches_the_receipts() {
+        let mut handler = new();
+        assert!(passed_on(&handler).members().is_empty());
+        note(
+            &mut handler,
+            "3.1",
+            200,
+            &format!("{}, {}", joined("a", "3.1"), joined("b", "3.1.1")),
+        );
+        note(&mut handler, "3.2", 200, &joined("b", "3.2"));
+        let initiator = passed_on(&handler);
+        let calls = |receipt: &Receipt| receipt.calls.keys().map(ToString::to_string).collect::<Vec<_>>();
+        let calls: Vec<_> = initiator.receipts().values().map(calls).collect();
+        assert_eq!(calls, [vec!["3.1"], vec!["3.1.1", "3.2"]]);
+        assert_eq!((initiator.members().len(), initiator.doom()), (2, None));
+    }
+
+    #[test]
+    fn the_cause_of_a_failed_nested_call_reaches_the_initiator() {
+        use Cause::{Busy, Failed, Refused};
+        let untouched = report("a", "3.1", BranchState::Untouched).to_wire();
+        let refused = report("a", "3.1", BranchState::Refused).to_wire();
+        for (status, value, doom, setback) in [
+            (200, untouched.clone(), None, None),
+            (404, untouched.clone(), None, None),
+            (503, untouched.clone(), None, Some(Busy)),
+            (500, untouched, None, Some(Failed)),
+            (500, joined("a", "3.1"), Some(Failed), None),
+            (503, joined("a", "3.1"), Some(Busy), None),
+            (409, joined("a", "3.1"), Some(Refused), None),
+            (409, refused, Some(Failed), None),
+            (502, String::new(), Some(Busy), None),
+            (404, String::new(), Some(Failed), None),
+            (200, joined("a", "3.2"), Some(Failed), None),
+            (200, joined("a", ""), Some(Failed), None),
+            (
+                200,
+                format!("{},4;later;form", joined("a", "3.1")),
+                Some(Failed),
+                None,
+            ),
+        ] {
+            let mut handler = new();
+            note(&mut handler, "3.1", status, &value);
+            let initiator = passed_on(&handler);
+            let found = (
+                initiator.doom().map(Doom::cause),
+                initiator.setback().map(Reason::cause),
+            );
+            assert_eq!(found, (doom, setback), "{status} {value}");
+        }
+    }
+
+    #[test]
+    fn a_typed_refusal_is_passed_on_whole_or_not_at_all() {
+        let refusal = |reason| Doom::Refused {
+            participant: "a".parse().unwrap(),
+            reason,
+        };
+        let pass = |reason| {
+            let mut handler = new();
+            handler.note_setback(Reason::busy("é".repeat(1000)));
+            handler.note_doom(refusal(reason));
+            passed_on(&handler).doom.unwrap()
+        };
+        let small = Reason::refuse(["a; b, 100%", "é"]);
+        assert_eq!(pass(small.clone()), refusal(small));
+        let largest = Reason::refuse(";".repeat(510));
+        assert!(
+            matches!(pass(largest.clone()), Doom::Refused { reason, .. } if reason.value() == largest.value())
+        );
+        let larger = pass(Reason::refuse(";".repeat(511)));
+        assert!(matches!(larger, Doom::InCall { .. }), "{larger}");
+    }
+
+    #[test]
+    fn too_many_reports_doom_the_transaction_and_still_name_the_members() {
+        let mut handler = new();
+        for number in 1..=200 {
+            let call = format!("3.{number}");
+            note(
+                &mut handler,
+                &call,
+                200,
+                &joined(if number < 200 { "a" } else { "b" }, &call),
+            );
+        }
+        let initiator = passed_on(&handler);
+        let doom = initiator.doom().unwrap().to_string();
+        assert!(
+            doom.contains("200 reports") && doom.contains("limit is 8192"),
+            "{doom}"
+        );
+        assert_eq!(initiator.members(), handler.members());
+    }
+
+    #[test]
+    fn a_node_gets_the_problem_of_a_value() {
+        let foreign = BranchReport {
+            cluster: "other".parse().unwrap(),
+            ..report("a", "1", BranchState::Joined)
+        };
+        for values in [vec![], vec![""], vec!["3;x"], vec![&foreign.to_wire()]] {
+            let mut reports = new();
+            assert!(reports.note_values(values).is_err() && reports.doom().is_some());
+        }
+    }
+}
