@@ -24,7 +24,7 @@ use unanimo_transport::PlainTextRefused;
 /// capacity.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A participant failed to start. It accepted no traffic, and recorded at most a new generation.
+/// A participant failed to start. It promised nothing, and recorded at most a new generation.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -183,6 +183,52 @@ pub enum StartError {
     /// The participant stopped during recovery.
     #[error("the participant stopped during recovery: {0}")]
     Stopped(StopReason),
+    /// [`spawn`](crate::Participant::spawn) cannot bind the participant's address.
+    #[error(
+        "cannot listen on {address}: {source}; choose a free port on an address of this machine, or stop the process that has it"
+    )]
+    Listen {
+        /// The address in the options.
+        address: String,
+        /// The error of the operating system.
+        source: io::Error,
+    },
+    /// [`spawn`](crate::Participant::spawn) has started the participant, and has shut it down again.
+    #[error(transparent)]
+    NotReady(#[from] ReadyError),
+}
+
+/// A participant has not become [ready](crate::Participant::ready).
+#[derive(Clone, Error)]
+#[non_exhaustive]
+pub enum ReadyError {
+    /// The participant has stopped, for this reason.
+    #[error("the participant stopped: {0}")]
+    Stopped(StopReason),
+    /// The cluster has not registered the participant in time. The participant keeps trying.
+    #[error(
+        "participant {participant} is not ready after {waited:?} ({}): check that a coordinator runs at {}; `unanimo dev` starts one \
+         for development",
+        last_error.as_deref().unwrap_or("no attempt to register has failed"),
+        coordinators.join(" or ")
+    )]
+    TimedOut {
+        /// This participant.
+        participant: ParticipantId,
+        /// The option [`ready_within`](crate::ParticipantOptions::ready_within).
+        waited: Duration,
+        /// The addresses that it calls.
+        coordinators: Vec<String>,
+        /// The error of its latest attempt to register.
+        last_error: Option<String>,
+    },
+}
+
+/// The message, because a `main` that returns this error prints it with `Debug`.
+impl fmt::Debug for ReadyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 /// The reason why a participant has stopped.

@@ -162,14 +162,15 @@ mod resource_manager;
 mod server;
 #[doc(hidden)]
 pub mod shared_journal;
+mod spawn;
 mod statistics;
 mod storage;
 mod write_probe;
 
 pub use bytes::Bytes;
-pub use error::{JoinError, ServeError, StartError, StopReason};
+pub use error::{JoinError, ReadyError, ServeError, StartError, StopReason};
 pub use operation::{OperationError, parse_operation, refusal_reason};
-pub use options::{ParticipantOptions, Parts, StartOptions};
+pub use options::{ParticipantOptions, Parts};
 pub use participant::Participant;
 pub use resource_error::ResourceError;
 pub use resource_manager::{
@@ -177,6 +178,7 @@ pub use resource_manager::{
     Settlement, StuckBranch, StuckCall,
 };
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
+pub use spawn::ServerHandle;
 pub use statistics::{InDoubtTimes, Statistics};
 pub use unanimo_core::{Cause, ClusterId, Output, ParticipantId, Reason, TransactionId};
 pub use unanimo_journal::DiskExecutor;

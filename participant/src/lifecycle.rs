@@ -66,6 +66,8 @@ pub(crate) struct Lifecycle {
     state: watch::Sender<ParticipantState>,
     /// Whether the cluster has confirmed this start.
     registered: watch::Sender<bool>,
+    /// The latest error of a registration that is retried.
+    registration_error: watch::Sender<Option<String>>,
     /// With a shared journal, false until this process has registered its address, and while its heartbeats
     /// are overdue.
     readiness: watch::Sender<bool>,
@@ -82,6 +84,7 @@ impl Lifecycle {
         Self {
             state: watch::Sender::new(ParticipantState::Recovering),
             registered: watch::Sender::new(false),
+            registration_error: watch::Sender::new(None),
             readiness: watch::Sender::new(true),
             refuses_operations: AtomicBool::new(false),
             other_cluster: Notify::new(),
@@ -149,6 +152,7 @@ impl Lifecycle {
 
     /// Notes that the cluster has confirmed this start, once the record of the confirmation is durable.
     pub(crate) fn register(&self) {
+        self.registration_error.send_replace(None);
         self.registered.send_replace(true);
     }
 
@@ -169,6 +173,25 @@ impl Lifecycle {
             .subscribe()
             .wait_for(|registered| *registered)
             .await;
+    }
+
+    pub(crate) fn note_registration_error(&self, error: &impl ToString) {
+        self.registration_error.send_replace(Some(error.to_string()));
+    }
+
+    pub(crate) fn registration_error(&self) -> Option<String> {
+        self.registration_error.borrow().clone()
+    }
+
+    /// Resolves when new transactions reach this process and are admitted. Never resolves once a drain has
+    /// begun.
+    pub(crate) async fn ready(&self) {
+        // With a shared journal the cluster may have confirmed another process, and not know this one's
+        // address yet. `wait_for` fails only without a sender, and `self` owns it.
+        let _ = self.readiness().wait_for(|is_ready| *is_ready).await;
+        self.registered().await;
+        let is_serving = |state: &ParticipantState| matches!(state, ParticipantState::Serving);
+        let _ = self.state().wait_for(is_serving).await;
     }
 
     pub(crate) fn set_ready(&self, is_ready: bool) {

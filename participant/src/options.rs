@@ -30,6 +30,9 @@ pub struct ParticipantOptions {
     /// The data folder, exclusive to this participant. Has `journal/` and `branches/`; created if missing.
     /// None for a participant [without one](Self::without_folder).
     pub data: Option<PathBuf>,
+    /// The certificate of this participant, for TLS with the coordinators. Their messages are then accepted
+    /// from certified nodes only. Needs the feature `tls`. Default `None`, for plain text.
+    pub credentials: Option<Credentials>,
     /// Whether a participant without [credentials](Self::with_credentials) may call, and be called by, other
     /// machines. Any program on the network can then send it decisions. Default `false`: such a participant
     /// is confined to loopback.
@@ -80,6 +83,9 @@ pub struct ParticipantOptions {
     /// Minimum pause between two rounds that forget closed transactions, each of which forces one record to
     /// disk. Default 1 s.
     pub forget_pause: Duration,
+    /// Timeout of [`ready`](crate::Participant::ready), and so of [`spawn`](crate::Participant::spawn).
+    /// Default 30 s, which covers an election, and the wait for a predecessor on a dead machine.
+    pub ready_within: Duration,
     /// Shutdown timeout. It applies separately to three waits: for the decisions of branches in doubt, for
     /// running calls of the resource manager, and for the application's own methods. Advancing the
     /// [`Binding`](crate::Binding) gets half of it. Default 5 s; recovery finishes the remaining work.
@@ -117,10 +123,7 @@ impl ParticipantOptions {
         coordinators: impl IntoIterator<Item = impl Into<String>>,
         data: impl Into<PathBuf>,
     ) -> Self {
-        Self {
-            data: Some(data.into()),
-            ..Self::without_folder(cluster, name, address, coordinators)
-        }
+        Self::without_folder(cluster, name, address, coordinators).with_folder(data)
     }
 
     /// Options for a participant that keeps its journal in the database of its resource manager, and nothing
@@ -138,6 +141,7 @@ impl ParticipantOptions {
             address: address.into(),
             coordinators: coordinators.into_iter().map(Into::into).collect(),
             data: None,
+            credentials: None,
             allow_plain_text: false,
             in_flight: 4096,
             request: Limits::default(),
@@ -153,6 +157,7 @@ impl ParticipantOptions {
             vote_margin: Duration::from_millis(200),
             acknowledge_within: Duration::from_secs(10),
             forget_pause: Duration::from_secs(1),
+            ready_within: Duration::from_secs(30),
             shutdown_patience: Duration::from_secs(5),
             sync_after: Duration::from_millis(300),
             calls_at_once: true,
@@ -162,15 +167,19 @@ impl ParticipantOptions {
         }
     }
 
-    /// Adds the certificate of this participant, for TLS with the coordinators:
-    /// `options.with_credentials(Credentials::open("certificates/bank-north")?)`. Messages of coordinators
-    /// are then accepted from certified nodes only. Without a certificate, see
-    /// [`allow_plain_text`](Self::allow_plain_text). Needs the feature `tls`.
-    pub fn with_credentials(self, credentials: Credentials) -> StartOptions {
-        StartOptions {
-            options: self,
-            credentials: Some(credentials),
-        }
+    /// Keeps the journal in this [data folder](Self::data), as XA and a service's own store need it.
+    #[must_use]
+    pub fn with_folder(mut self, data: impl Into<PathBuf>) -> Self {
+        self.data = Some(data.into());
+        self
+    }
+
+    /// Sets the [`credentials`](Self::credentials):
+    /// `options.with_credentials(Credentials::open("certificates/bank-north")?)`.
+    #[must_use]
+    pub fn with_credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = Some(credentials);
+        self
     }
 
     /// For database adapters: from now on a start with a data folder is refused unless its resource manager
@@ -190,41 +199,20 @@ impl ParticipantOptions {
     pub fn has_folder(&self) -> bool {
         self.data.is_some()
     }
-}
 
-/// The options of a participant, and its certificate if it has one: see
-/// [`ParticipantOptions::with_credentials`].
-#[derive(Clone, Debug)]
-pub struct StartOptions {
-    pub(crate) options: ParticipantOptions,
-    pub(crate) credentials: Option<Credentials>,
-}
-
-impl StartOptions {
     /// Refuses unsafe options for the real disk and network, before anything is written.
     pub(crate) fn check(&self) -> Result<(), StartError> {
-        let options = &self.options;
-        options.data.as_deref().map_or(Ok(()), check_expanded)?;
-        if self.credentials.is_some() || options.allow_plain_text {
+        self.data.as_deref().map_or(Ok(()), check_expanded)?;
+        if self.credentials.is_some() || self.allow_plain_text {
             return Ok(());
         }
-        let addresses = std::iter::once(&options.address).chain(&options.coordinators);
+        let addresses = std::iter::once(&self.address).chain(&self.coordinators);
         let mut addresses = addresses.filter_map(|address| address.parse::<Address>().ok());
         match addresses.find(|address| !address.is_loopback()) {
             Some(address) => Err(StartError::PlainText {
                 address: address.to_string(),
             }),
             None => Ok(()),
-        }
-    }
-}
-
-/// Options without a certificate, for plain text.
-impl From<ParticipantOptions> for StartOptions {
-    fn from(options: ParticipantOptions) -> Self {
-        Self {
-            options,
-            credentials: None,
         }
     }
 }

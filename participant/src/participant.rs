@@ -2,6 +2,7 @@
 
 mod assemble;
 mod join;
+mod ready;
 mod recover;
 mod start;
 mod stop;
@@ -45,8 +46,6 @@ pub struct Participant {
 
 struct Inner {
     options: Arc<ParticipantOptions>,
-    /// None without TLS.
-    credentials: Option<Credentials>,
     generation: Generation,
     backend: Backend,
     supervisor: Arc<CallSupervisor>,
@@ -146,7 +145,7 @@ impl Participant {
     }
 
     pub(crate) fn credentials(&self) -> Option<&Credentials> {
-        self.inner.credentials.as_ref()
+        self.inner.options.credentials.as_ref()
     }
 
     pub(crate) fn router(&self) -> &Arc<MessageRouter> {

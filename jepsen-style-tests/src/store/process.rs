@@ -10,7 +10,7 @@ use unanimo_coordinator::until_terminated;
 use unanimo_core::{ClusterId, ParticipantId};
 use unanimo_participant::{
     Credentials, CredentialsError, JoinLayer, Participant, ParticipantOptions, ResourceManager, StartError,
-    StartOptions, StopReason,
+    StopReason,
 };
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
 use unanimo_transport::Keepalive;
@@ -197,9 +197,9 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
         backend: impl Backend,
     ) -> Result<(), StoreError> {
         let name = options.name.clone();
-        let options: StartOptions = match self.certificates {
+        let options = match self.certificates {
             Some(folder) => options.with_credentials(Credentials::open(folder)?),
-            None => options.into(),
+            None => options,
         };
         // This returns once the locks of all prepared transactions are restored.
         let participant = Participant::start(options, manager).await?;

@@ -130,7 +130,6 @@ pub(super) fn log_cluster_replacement(
 /// resource manager has prepared without a Prepared record are aborted only after the confirmation.
 pub(crate) struct Registrar {
     pub(crate) client: Client,
-    pub(crate) credentials: Option<Credentials>,
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) generation: Generation,
@@ -183,6 +182,7 @@ impl Registrar {
                 }
                 Err(error) => {
                     tracing::warn!(participant = %self.options.name, %error, "registration failed; retrying");
+                    self.lifecycle.note_registration_error(&error);
                 }
             }
             tokio::select! {
@@ -311,7 +311,7 @@ impl Registrar {
             },
             purpose,
         };
-        register_once(&self.client, self.credentials.as_ref(), &registering).await
+        register_once(&self.client, self.options.credentials.as_ref(), &registering).await
     }
 }
 

@@ -15,7 +15,6 @@ use unanimo_core::registration::{
 use unanimo_core::table::{Addresses, ClusterIdentity, RegistryEntry, Witness};
 use unanimo_proto::identity::IdentityHeader;
 use unanimo_proto::{ErrorReason, RegisterMessage, RegistrationReceipt};
-use unanimo_transport::Credentials;
 
 use super::registration::{
     INITIAL_BACKOFF, Refusals, WITHOUT_IDENTITY, called_by_other_cluster, check_interval,
@@ -39,7 +38,6 @@ const QUICK_RETRIES: u32 = 100;
 /// promise (R11).
 pub(crate) struct SharedRegistrar {
     pub(crate) client: Client,
-    pub(crate) credentials: Option<Credentials>,
     pub(crate) identity: IdentityHeader,
     pub(crate) options: Arc<ParticipantOptions>,
     pub(crate) shared: Arc<SharedJournalClient>,
@@ -200,7 +198,7 @@ impl SharedRegistrar {
             registration: RegistryEntry { addresses, witness },
             purpose,
         };
-        match register_once(&self.client, self.credentials.as_ref(), &registering).await {
+        match register_once(&self.client, self.options.credentials.as_ref(), &registering).await {
             Ok(receipt) => self.handle_receipt(witness, receipt).await,
             Err(error) => self.handle_refusal(witness, error, refusals).await,
         }
@@ -319,6 +317,7 @@ impl SharedRegistrar {
             }
             error => {
                 tracing::warn!(participant = %self.options.name, %error, "registration failed; retrying");
+                self.lifecycle.note_registration_error(&error);
                 return RegistrationOutcome::Failed;
             }
         };

@@ -40,7 +40,7 @@ use crate::shared_journal::SharedJournal;
 use crate::statistics::Counters;
 use crate::storage::{BranchTable, ReplayResult, Store};
 use crate::write_probe::{ProbeWrite, WriteProbe};
-use crate::{DiskExecutor, ParticipantOptions, StartError, StartOptions};
+use crate::{DiskExecutor, ParticipantOptions, StartError};
 
 /// Cap on configured timeouts, because adding `Duration::MAX` to an `Instant` overflows.
 const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
@@ -69,13 +69,13 @@ pub(super) struct Files {
 
 /// Opens a participant. Has no type parameters, so that it is compiled here and not in each service.
 pub(super) fn assemble(
-    start: StartOptions,
+    options: ParticipantOptions,
     environment: Environment,
     storage: Storage,
     manager: Arc<dyn AnyResourceManager>,
 ) -> BoxFuture<'static, Result<Participant, StartError>> {
     Box::pin(async move {
-        let assembly = Assembly::new(start, environment, manager)?;
+        let assembly = Assembly::new(options, environment, manager)?;
         let inner = match storage {
             Storage::Folder(files) => assembly.with_folder(files).await?,
             Storage::Database(journal) => assembly.with_database(journal)?,
@@ -89,7 +89,6 @@ pub(super) fn assemble(
 struct Assembly {
     options: Arc<ParticipantOptions>,
     address: Address,
-    credentials: Option<Credentials>,
     environment: Environment,
     manager: Arc<dyn AnyResourceManager>,
     client: Client,
@@ -111,19 +110,16 @@ struct ManagerComponents {
 impl Assembly {
     /// Checks the options, before the journal is touched.
     fn new(
-        start: StartOptions,
+        mut options: ParticipantOptions,
         mut environment: Environment,
         manager: Arc<dyn AnyResourceManager>,
     ) -> Result<Self, StartError> {
-        let StartOptions {
-            mut options,
-            credentials,
-        } = start;
         let address = options.address.parse::<Address>()?;
         options.address = address.to_string();
         for timeout in [
             &mut options.vote_margin,
             &mut options.acknowledge_within,
+            &mut options.ready_within,
             &mut options.shutdown_patience,
         ] {
             *timeout = MAX_TIMEOUT.min(*timeout);
@@ -133,7 +129,7 @@ impl Assembly {
         if options.redo_bytes == usize::MAX {
             options.redo_bytes = usize::try_from(options.segment_bytes / 2).unwrap_or(usize::MAX / 2);
         }
-        match &credentials {
+        match &options.credentials {
             Some(credentials) => {
                 check_certificate(&options, credentials)?;
                 environment.connector = Arc::new(TlsConnector::new(credentials.clone(), PlainText::Refused));
@@ -154,7 +150,6 @@ impl Assembly {
             lifecycle: Arc::new(Lifecycle::new()),
             options: Arc::new(options),
             address,
-            credentials,
             environment,
             manager,
             identity,
@@ -363,7 +358,6 @@ impl Assembly {
         let router = MessageRouter::new(&branches, check, set_aside.clone(), &dependencies);
         Inner {
             options: self.options,
-            credentials: self.credentials,
             generation: dependencies.generation,
             backend,
             router: Arc::new(router),
@@ -394,7 +388,7 @@ impl Assembly {
     fn spawn_observer(&self, branches: &Arc<Branches>, dependencies: &Dependencies) {
         let observer = observe(
             dependencies.counters.metrics.gauges(),
-            self.credentials.clone(),
+            self.options.credentials.clone(),
             Arc::downgrade(branches),
             Arc::clone(&dependencies.in_doubt),
             Arc::clone(&self.lifecycle),

@@ -115,7 +115,6 @@ impl Participant {
         spawn_supervised(&inner.lifecycle, Arc::clone(&database.heartbeats).run());
         let registrar = SharedRegistrar {
             client: inner.client.clone(),
-            credentials: inner.credentials.clone(),
             identity: inner.identity.clone(),
             options: Arc::clone(&inner.options),
             shared: database.branches.journal_client(),
@@ -134,7 +133,6 @@ impl Participant {
             &inner.lifecycle,
             Registrar {
                 client: inner.client.clone(),
-                credentials: inner.credentials.clone(),
                 identity: inner.identity.clone(),
                 options: Arc::clone(&inner.options),
                 generation: inner.generation,

@@ -15,7 +15,7 @@ use crate::blocking::on_blocking_thread;
 use crate::lifecycle::StartGuard;
 use crate::resource_manager::AnyResourceManager;
 use crate::shared_journal::SharedJournal;
-use crate::{DiskExecutor, ParticipantOptions, Parts, ResourceManager, StartError, StartOptions};
+use crate::{DiskExecutor, ParticipantOptions, Parts, ResourceManager, StartError};
 
 impl Participant {
     /// Starts with the real disk, sled and TCP. On return the holds of all prepared branches are restored,
@@ -23,7 +23,8 @@ impl Participant {
     ///
     /// Waits for the resource manager while it is unavailable, but not for the coordinators: registration,
     /// and inquiries about branches in doubt, run in the background. New transactions are refused with a
-    /// retry hint until the registration is confirmed.
+    /// retry hint until the participant is [`ready`](Self::ready). [`spawn`](Self::spawn) starts, serves and
+    /// waits for that in one call.
     ///
     /// Dropping the future cancels the start. The data folder is released soon after, so the caller may
     /// retry.
@@ -32,7 +33,7 @@ impl Participant {
     ///
     /// [`StartError`]; no message was answered.
     pub async fn start(
-        options: impl Into<StartOptions>,
+        options: ParticipantOptions,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
         Self::open(options, manager).await?.recover_or_stop().await
@@ -44,7 +45,7 @@ impl Participant {
     ///
     /// [`StartError`]; no message was answered.
     pub async fn start_with(
-        options: impl Into<StartOptions>,
+        options: ParticipantOptions,
         parts: Parts,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
@@ -71,26 +72,25 @@ impl Participant {
     ///
     /// [`StartError`].
     pub async fn open(
-        options: impl Into<StartOptions>,
+        options: ParticipantOptions,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
-        Self::open_dyn(options.into(), Arc::new(manager)).await
+        Self::open_dyn(options, Arc::new(manager)).await
     }
 
     /// [`open`](Self::open) without type parameters, so that it is compiled here and not in each service.
     fn open_dyn(
-        start: StartOptions,
+        options: ParticipantOptions,
         manager: Arc<dyn AnyResourceManager>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
-            start.check()?;
-            let options = &start.options;
-            let environment = real_environment(options);
+            options.check()?;
+            let environment = real_environment(&options);
             // Checked before the folder is created, which a container without a volume may not allow.
-            let path = match JournalLocation::of(options, manager.as_ref())? {
+            let path = match JournalLocation::of(&options, manager.as_ref())? {
                 JournalLocation::Folder(path) => path,
                 JournalLocation::Database(journal) => {
-                    return assemble(start, environment, Storage::Database(journal), manager).await;
+                    return assemble(options, environment, Storage::Database(journal), manager).await;
                 }
             };
             let folder = path.clone();
@@ -126,7 +126,7 @@ impl Participant {
                 table: Arc::clone(&table) as _,
                 executor: DiskExecutor::Threads,
             };
-            let participant = assemble(start, environment, Storage::Folder(files), manager).await?;
+            let participant = assemble(options, environment, Storage::Folder(files), manager).await?;
             if opened.set_aside.is_some() {
                 let guard = StartGuard::new(&participant.inner.lifecycle);
                 on_blocking_thread(move || table.checkpoint().and_then(|()| backing.rebuilt())).await?;
@@ -142,13 +142,12 @@ impl Participant {
     ///
     /// [`StartError`].
     pub async fn open_with(
-        options: impl Into<StartOptions>,
+        options: ParticipantOptions,
         parts: Parts,
         manager: impl ResourceManager,
     ) -> Result<Self, StartError> {
-        let (start, manager): (StartOptions, Arc<dyn AnyResourceManager>) =
-            (options.into(), Arc::new(manager));
-        let storage = match JournalLocation::of(&start.options, manager.as_ref())? {
+        let manager: Arc<dyn AnyResourceManager> = Arc::new(manager);
+        let storage = match JournalLocation::of(&options, manager.as_ref())? {
             JournalLocation::Folder(path) => Storage::Folder(Files {
                 path,
                 disk: parts.disk,
@@ -163,7 +162,7 @@ impl Participant {
             seed: parts.seed,
             random: parts.random,
         };
-        assemble(start, environment, storage, manager).await
+        assemble(options, environment, storage, manager).await
     }
 }
 

@@ -12,9 +12,7 @@ use unanimo_core::{
 };
 use unanimo_harness::wait_until;
 use unanimo_journal::SimulatedDisk;
-use unanimo_participant::{
-    DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, StartError, StartOptions,
-};
+use unanimo_participant::{DiskExecutor, Endpoint, Participant, ParticipantOptions, Parts, StartError};
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::ParticipantServer;
@@ -163,10 +161,7 @@ impl World {
         (participant, peer)
     }
 
-    pub(crate) async fn try_start(
-        &self,
-        options: impl Into<StartOptions>,
-    ) -> Result<Participant, StartError> {
+    pub(crate) async fn try_start(&self, options: ParticipantOptions) -> Result<Participant, StartError> {
         Participant::start_with(options, self.parts(), self.recorder.clone()).await
     }
 

@@ -9,8 +9,7 @@ use reference_bank::{BankError, BankName};
 use thiserror::Error;
 use tokio::net::TcpListener;
 use unanimo_participant::{
-    Credentials, CredentialsError, Participant, ParticipantOptions, ResourceManager, StartError,
-    StartOptions, StopReason,
+    Credentials, CredentialsError, Participant, ParticipantOptions, ResourceManager, StartError, StopReason,
 };
 use unanimo_postgres::ConnectError;
 use unanimo_transport::{Keepalive, MAX_MESSAGE_BYTES};
@@ -161,9 +160,9 @@ async fn run_with(
     });
     let resource_manager = decisions.map_err(|source| config.unusable(source))?;
     // `Participant::start` returns once the holds of all prepared transactions are restored.
-    let options: StartOptions = match &config.certificates {
+    let options = match &config.certificates {
         Some(folder) => options.with_credentials(Credentials::open(folder)?),
-        None => options.into(),
+        None => options,
     };
     let participant = Participant::start(options, resource_manager).await?;
     tracing::info!(bank = %config.name, "serving");

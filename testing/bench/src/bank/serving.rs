@@ -12,7 +12,7 @@ use unanimo_core::{ClusterId, ParticipantId};
 use unanimo_journal::{OpenError, RealDisk};
 use unanimo_participant::{
     Credentials, CredentialsError, DiskExecutor, JoinLayer, Participant, ParticipantOptions, Parts,
-    StartError, StartOptions, StopReason,
+    StartError, StopReason,
 };
 use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
 use unanimo_transport::{Keepalive, SystemClock, TcpConnector};
@@ -192,10 +192,10 @@ impl BankConfig {
     }
 
     /// Adds the bank's TLS certificate to the options, if it has one.
-    fn start_options(&self, options: ParticipantOptions) -> Result<StartOptions, CredentialsError> {
+    fn start_options(&self, options: ParticipantOptions) -> Result<ParticipantOptions, CredentialsError> {
         Ok(match &self.certificates {
             Some(folder) => options.with_credentials(Credentials::open(folder)?),
-            None => options.into(),
+            None => options,
         })
     }
 
