@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use unanimo_coordinator::{
     ANY_NODE, CertCommand, ConfigCommand, MessagesCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
 };
-use unanimo_core::TransactionId;
+use unanimo_core::{Address, TransactionId};
 
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -37,6 +37,15 @@ pub(crate) enum Command {
         /// The node's configuration file; coordinator/config/node1.toml is a sample.
         #[arg(long)]
         config: PathBuf,
+    },
+    /// Run a cluster of one node on this machine, for development, until Ctrl-C. It keeps its data.
+    Dev {
+        /// Where it listens, as host:port on loopback.
+        #[arg(long, default_value = ANY_NODE, value_name = "ADDRESS")]
+        listen: Address,
+        /// Its data folder. By default unanimo/dev in $XDG_DATA_HOME, or in ~/.local/share.
+        #[arg(long, value_name = "FOLDER")]
+        data: Option<PathBuf>,
     },
     /// Check the configuration of a node, or show each of its settings.
     Config {

@@ -81,8 +81,8 @@ pub use commands::{
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use ids::{IdSource, RandomIds};
 pub use node::{
-    ExportError, IncomingConnections, Parts, RunError, export_metrics, run, run_from, run_with,
-    watch_exporter,
+    DevError, DevNode, ExportError, IncomingConnections, Parts, RunError, export_metrics, run, run_from,
+    run_with, watch_exporter,
 };
 pub use page::{LocalPage, PageError};
 pub use process::{

@@ -3,6 +3,7 @@
 //! commands.
 
 mod command_line;
+mod dev_command;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -48,6 +49,9 @@ impl Identity {
     fn check_accepted_by(&self, command: &Command) -> Result<(), &'static str> {
         let has_certificates = self.certificates.is_some();
         match command {
+            Command::Dev { .. } if has_certificates || self.roles.is_some() || self.allow_plain_text => Err(
+                "dev does not accept --certificates, --roles or --allow-plain-text: it runs in plain text on loopback. Use `unanimo serve` for anything else",
+            ),
             Command::Serve { .. } if has_certificates => Err(
                 "serve does not accept --certificates: set a node's certificate in its configuration file (key certificates)",
             ),
@@ -149,12 +153,16 @@ async fn execute(
     identity: Identity,
     log: LogLines,
 ) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    if !matches!(command, Command::Serve { .. }) {
-        log_to(log.clone(), LogFormat::Text, LOG_FILTER);
+    match command {
+        // The configuration file has the format of its log.
+        Command::Serve { .. } => {}
+        Command::Dev { .. } => log_to(log.clone(), LogFormat::Text, dev_command::LOG_FILTER),
+        _ => log_to(log.clone(), LogFormat::Text, LOG_FILTER),
     }
     identity.check_accepted_by(&command)?;
     match command {
         Command::Serve { config } => serve(config, &identity, log).await?,
+        Command::Dev { listen, data } => dev_command::run(&listen, data).await?,
         Command::Config { command } => print(&command.run()?)?,
         Command::Cert {
             command: Cert::Make(command),

@@ -82,6 +82,11 @@ impl ReadinessSlot {
         let _ = self.0.set(readiness);
     }
 
+    /// The node's driver, once the node has started.
+    pub(crate) fn driver(&self) -> Option<&Driver> {
+        self.0.get().map(|readiness| &readiness.driver)
+    }
+
     pub(crate) fn check(&self) -> Result<(), NotReady> {
         self.0.get().map_or(Err(NotReady::Starting), Readiness::check)
     }

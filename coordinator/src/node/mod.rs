@@ -2,7 +2,7 @@
 //!
 //! The other modules each do one job and are handed what they need. This one assembles them. Everything that
 //! touches the outside world comes in as [`Parts`]: [`run`] opens real disks and sockets, while a simulation
-//! passes its own to [`run_with`].
+//! passes its own to [`run_with`]. A [`DevNode`] is a whole cluster of one node, for development and tests.
 //!
 //! # Starting
 //!
@@ -28,6 +28,7 @@
 //! finish and hands its leadership to another node; a failed one stops at once. [`shutdown`] has the steps.
 //! None of them is needed for safety: killing the process only costs the cluster an election.
 
+mod dev;
 mod error;
 mod http_port;
 mod observer;
@@ -53,6 +54,7 @@ use crate::driver::Driver;
 use crate::process::{DiskSpaceReader, ReloadSignal};
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};
+pub use dev::{DevError, DevNode};
 pub use error::RunError;
 use http_port::export;
 pub use http_port::{ExportError, export_metrics, watch_exporter};

@@ -18,6 +18,7 @@ mod cluster_status;
 mod config;
 mod copies;
 mod deployment;
+mod dev;
 mod exchange;
 mod fail_stop;
 mod generations;

@@ -40,9 +40,23 @@ impl NodeProcess {
         change: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Self {
         let words = [wrapper, &[env!("CARGO_BIN_EXE_unanimo"), "serve", "--config"]].concat();
-        let log = config.with_extension("log");
         let mut command = Command::new(words[0]);
         command.args(&words[1..]).arg(config);
+        Self::spawn(command, config.with_extension("log"), change)
+    }
+
+    /// Starts `unanimo` with other arguments than those of `serve`.
+    pub(crate) fn start_program(
+        arguments: &[&str],
+        log: PathBuf,
+        change: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
+        command.args(arguments);
+        Self::spawn(command, log, change)
+    }
+
+    fn spawn(mut command: Command, log: PathBuf, change: impl FnOnce(&mut Command) -> &mut Command) -> Self {
         command.stdout(Stdio::null()).stderr(File::create(&log).unwrap());
         let child = change(&mut command).spawn().unwrap();
         Self { child, log }
