@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The crates that are shipped, each with the crates of the workspace that it may depend on, without their
 /// prefix `unanimo-`. Tests may use any crate.
-const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
+const ALLOWED_DEPENDENCIES: [(&str, &str); 27] = [
     ("core", ""),
     ("journal", ""),
     ("table", ""),
@@ -42,6 +42,13 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 26] = [
         "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs",
     ),
     ("http", "core messages sql trace"),
+    // The crate that a service names. All but `core` are behind features, and only its `test` has the
+    // coordinator.
+    (
+        "unanimo",
+        "client coordinator core http mariadb messages messages-kafka messages-nats messages-pubsub messages-rabbitmq \
+         messages-redis messages-sqs messages-webhooks participant postgres postgres-sqlx postgres-sqlx08 testkit",
+    ),
 ];
 
 /// Folders of the crates that are not shipped, which may use all others.

@@ -45,6 +45,10 @@ mod guides_transactions {}
 mod guides_webhooks {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/reference/crates.md")]
+mod reference_crates {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/http-keys.md")]
 mod reference_http_keys {}
 
