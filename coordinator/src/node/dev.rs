@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use unanimo_core::{Address, UnexpandedPath, check_expanded};
-use unanimo_table::TableError;
 use unanimo_transport::Acceptor;
 
 use super::{IncomingConnections, Parts, RunError, run_node};
@@ -255,7 +254,9 @@ async fn run(
         source,
     })?;
     let parts = Parts::real(&config).map_err(|error| match error {
-        RunError::Table(TableError::Locked { .. }) => DevError::InUse(config.absolute_data()),
+        RunError::Folder { source, .. } if source.kind() == io::ErrorKind::ResourceBusy => {
+            DevError::InUse(config.absolute_data())
+        }
         error => error.into(),
     })?;
     let incoming = Box::new(Acceptor::new(listener).incoming_with(None));
