@@ -45,6 +45,10 @@ impl Exchange for Initiators {
         }
     }
 
+    fn answer_bytes(answer: &Answer) -> usize {
+        answer.encoded_len()
+    }
+
     fn pack_calls(calls: Vec<NumberedMessage<InitiatorCall>>) -> v1::InitiatorCalls {
         let now = Instant::now();
         let pack = |(number, InitiatorCall { call, until, trace }): NumberedMessage<InitiatorCall>| {

@@ -29,12 +29,21 @@ pub use pending::{Listener, NoticeHandler, PendingCall};
 pub use server::{Answers, MAX_PENDING, Responder, answer, answer_later};
 pub use unanimo_proto::NumberedMessage;
 
-/// Maximum size of the calls in one message, in bytes: a quarter of the message limit. Larger calls are made
-/// as unary calls, because they gain nothing from batching and would cause head-of-line blocking. Answers are
-/// small: their longest text is a reason of about a KiB.
+/// Maximum size of the calls or answers in one message, in bytes: a quarter of the message limit. Larger calls
+/// are made as unary calls, because they gain nothing from batching and would cause head-of-line blocking.
 const MESSAGE_BYTES: usize = crate::MAX_MESSAGE_BYTES / 4;
 /// Maximum number of calls or answers in one message.
 const PER_MESSAGE: usize = 512;
+
+/// How many of the first calls or answers, given their sizes, go into one message. The first always fits.
+fn batch_size(sizes: impl Iterator<Item = usize>) -> usize {
+    let mut bytes = 0;
+    let fitting = sizes.take(PER_MESSAGE).enumerate().take_while(|(index, size)| {
+        bytes += size;
+        *index == 0 || bytes <= MESSAGE_BYTES
+    });
+    fitting.count()
+}
 
 /// The messages of one kind of stream.
 pub trait Exchange: 'static {
@@ -49,6 +58,8 @@ pub trait Exchange: 'static {
 
     /// The approximate encoded size of the call, in bytes.
     fn bytes(call: &Self::Call) -> usize;
+    /// The approximate encoded size of the answer, in bytes.
+    fn answer_bytes(answer: &Self::Answer) -> usize;
     /// Whether this is a notice: it reports the progress of a call, which stays pending until its answer.
     fn is_notice(_answer: &Self::Answer) -> bool {
         false

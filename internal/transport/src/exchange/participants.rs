@@ -1,6 +1,7 @@
 //! The stream between coordinators and participants.
 
 use tonic::{Request, Response, Status, Streaming};
+use unanimo_core::Vote;
 
 use super::server::to_unary;
 use super::{Answers, Exchange, NumberedMessage, answer};
@@ -12,7 +13,8 @@ use unanimo_proto::{
 };
 use unanimo_proto::{answers_from_wire, answers_to_wire, calls_from_wire, calls_to_wire};
 
-/// Maximum size of a call without its operation, its members' names and its trace context, in bytes.
+/// Maximum size of a call without its operation, its members' names and its trace context, and of an answer
+/// without its result or reason, in bytes.
 const FIXED_BYTES: usize = 512;
 /// Maximum encoded size of a member's name, in bytes.
 const NAME_BYTES: usize = 66;
@@ -37,6 +39,17 @@ impl Exchange for Participants {
             }
             ParticipantMessage::Commit(_) | ParticipantMessage::Abort(_) => FIXED_BYTES,
         }
+    }
+
+    fn answer_bytes(answer: &ParticipantAnswer) -> usize {
+        let ParticipantReply::Voted(voted) = &answer.reply else {
+            return FIXED_BYTES;
+        };
+        let (text, value) = match &voted.vote {
+            Vote::No { reason } => (reason.text(), reason.value()),
+            vote @ (Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly) => ("", vote.result()),
+        };
+        FIXED_BYTES + text.len() + value.map_or(0, |value| value.as_bytes().len())
     }
 
     fn is_notice(answer: &ParticipantAnswer) -> bool {

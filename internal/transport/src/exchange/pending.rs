@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 use tonic::Status;
 
-use super::{Exchange, MESSAGE_BYTES, NumberedMessage, PER_MESSAGE};
+use super::{Exchange, NumberedMessage, batch_size};
 
 /// Timeouts are checked this many times per timeout period.
 const CHECKS_PER_TIMEOUT: u32 = 10;
@@ -194,12 +194,7 @@ impl<E: Exchange> PendingCalls<E> {
     /// Takes the next batch of unsent calls. The first call always fits.
     pub(super) fn take_batch(&self) -> Vec<NumberedMessage<E::Call>> {
         let mut state = self.lock();
-        let mut bytes = 0;
-        let fitting = state.unsent.iter().take(PER_MESSAGE).take_while(|(_, call)| {
-            bytes += E::bytes(call);
-            bytes <= MESSAGE_BYTES
-        });
-        let count = fitting.count().max(1).min(state.unsent.len());
+        let count = batch_size(state.unsent.iter().map(|(_, call)| E::bytes(call)));
         state.unsent.drain(..count).collect()
     }
 

@@ -11,7 +11,7 @@ use tonic::{Request, Status};
 use unanimo_trace::TraceContext;
 
 use super::batching::BatchYield;
-use super::{Exchange, NumberedMessage, PER_MESSAGE};
+use super::{Exchange, NumberedMessage, PER_MESSAGE, batch_size};
 use crate::Peer;
 use unanimo_proto::MalformedMessage;
 
@@ -309,8 +309,11 @@ where
             // The last answer may have arrived during a yield.
             this.batch_yield.reset();
         }
-        let batch_size = state.ready.len().min(PER_MESSAGE);
-        let later = state.ready.split_off(batch_size);
+        let count = batch_size(state.ready.iter().map(|(_, answer)| match answer {
+            Ok(answer) => E::answer_bytes(answer),
+            Err(error) => error.message().len(),
+        }));
+        let later = state.ready.split_off(count);
         let answers = std::mem::replace(&mut state.ready, later);
         drop(state);
         Poll::Ready(Some(Ok(E::pack_answers(answers))))

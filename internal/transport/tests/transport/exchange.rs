@@ -11,11 +11,13 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::table::Witness;
-use unanimo_core::{Generation, Operation, Position, RequestHash, Timestamp, TransactionId};
+use unanimo_core::{
+    Generation, Operation, Output, Position, Reason, RequestHash, Timestamp, TransactionId, Vote,
+};
 use unanimo_proto::v1::participant_call::{Call, Envelope};
 use unanimo_proto::{
     CommitMessage, ErrorReason, MalformedMessage, ParticipantAnswer, ParticipantCall, ParticipantMessage,
-    ParticipantReply, PrepareMessage, reason_of, refusal, retry_after, v1, with_retry_after,
+    ParticipantReply, PrepareMessage, PrepareVote, reason_of, refusal, retry_after, v1, with_retry_after,
 };
 use unanimo_transport::MAX_MESSAGE_BYTES;
 use unanimo_transport::exchange::{
@@ -667,4 +669,37 @@ async fn a_notice_reaches_its_caller_once_and_leaves_the_call_pending() {
     responder.notify(applied);
     responder.send(Ok(committed(&message)));
     assert_eq!(answers.wait_for(1).await, [(5, Ok(11))]);
+}
+
+#[tokio::test]
+async fn votes_with_the_largest_values_are_split_into_messages_within_the_limit() {
+    const CALLS: u64 = 512;
+    let value = Output::new(vec![7; Output::MAX_BYTES]);
+    for vote in [
+        Vote::YesWith(value.clone()),
+        Reason::refused_with("no", value).into(),
+    ] {
+        let calls =
+            Participants::pack_calls((0..CALLS).map(|number| (number, prepare(Vec::new()))).collect());
+        let voted = ParticipantAnswer {
+            cluster: "test".parse().unwrap(),
+            participant: "stock".parse().unwrap(),
+            reply: ParticipantReply::Voted(PrepareVote {
+                vote,
+                witness: None,
+                promise: None,
+                holder: None,
+            }),
+        };
+        let handler = move |_| std::future::ready(Ok(voted.clone()));
+        let mut messages = answer::<Participants, _, _>(stream::iter([Ok(calls)]), pending(), handler);
+        let mut answers = 0;
+        while let Some(message) = messages.next().await {
+            let message = message.unwrap();
+            let bytes = prost::Message::encoded_len(&message);
+            assert!(bytes <= MAX_MESSAGE_BYTES, "{bytes}");
+            answers += Participants::unpack_answers(message).len() as u64;
+        }
+        assert_eq!(answers, CALLS);
+    }
 }
