@@ -82,6 +82,12 @@ pub(crate) enum DriverError {
     /// smaller.
     #[error("a log entry of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge { bytes: usize, limit: usize },
+    /// The table has no room for another client of an idempotency key (R14).
+    #[error(
+        "{clients} other clients use this idempotency key, which is the limit, so the key was not bound. Use keys that are \
+         unique among all clients, such as UUIDs"
+    )]
+    CrowdedKey { clients: usize },
     /// The limit on registered participants is reached, and this participant is new (R14).
     #[error(
         "participant {participant} was not registered: the limit of {limit} participants is reached. `unanimo status` lists them. If all \
@@ -164,6 +170,7 @@ impl From<ProposeError> for DriverError {
             ProposeError::NotLeader { .. } | ProposeError::Busy => Self::NotLeader,
             ProposeError::Unknown => Self::Unknown,
             ProposeError::TooLarge { bytes, limit } => Self::TooLarge { bytes, limit },
+            ProposeError::CrowdedKey { clients } => Self::CrowdedKey { clients },
             ProposeError::Failed(message) => Self::StorageFailed(message),
         }
     }

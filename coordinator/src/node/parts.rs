@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use unanimo_journal::{Disk, Options as JournalOptions, RealDisk};
-use unanimo_table::{PackedTable, SledOptions, SledTable, Table, TableError, WriteBackTable};
+use unanimo_table::{SledOptions, SledTable, Table, TableError, WriteBackTable};
 use unanimo_transport::{Clock, Connector, Credentials, SystemClock};
 
 use super::RunError;
 use crate::config::data_folder::{LOG, SNAPSHOTS, TABLE};
 use crate::config::{Config, connections};
 use crate::ids::{IdSource, RandomIds};
-use crate::raft::{DiskExecutor, ReplicaParts, StartError};
+use crate::raft::{DiskExecutor, ReplicaParts, StartError, packed_table};
 
 type RebuildHook = Box<dyn FnOnce() -> Result<(), TableError> + Send + Sync>;
 
@@ -50,9 +50,7 @@ impl Parts {
         let opened = SledTable::open(config.data.join(TABLE), SledOptions::new("packed decision"))?;
         let sled = Arc::new(opened.table);
         // Applying an entry changes only memory, which is safe because the log is replayed after a crash.
-        // Transactions arrive in id order, so packing their records into blocks saves writes. Idempotency
-        // keys arrive in random order, so each rewrites a block.
-        let (table, writer) = WriteBackTable::new(Arc::new(PackedTable::new(sled.clone())));
+        let (table, writer) = WriteBackTable::new(Arc::new(packed_table(sled.clone())));
         let table = Arc::new(table);
         writer.spawn().map_err(StartError::Thread)?;
         let mut rebuilt: RebuildHook = Box::new(|| Ok(()));

@@ -111,8 +111,8 @@ impl From<ReadTableError> for StartError {
     }
 }
 
-/// Why a proposal or a read barrier failed. `NotLeader`, `Busy` and `TooLarge` are definite: nothing was
-/// proposed.
+/// Why a proposal or a read barrier failed. `NotLeader`, `Busy`, `TooLarge` and `CrowdedKey` are definite:
+/// nothing was proposed.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum ProposeError {
     #[error("this node is not the leader{}", leader.as_ref().map_or(String::new(), |leader| format!("; {} is", leader.node)))]
@@ -122,6 +122,8 @@ pub(crate) enum ProposeError {
     Busy,
     #[error("{bytes} bytes of commands exceed the entry limit of {limit} bytes")]
     TooLarge { bytes: usize, limit: usize },
+    #[error("{clients} other clients use this idempotency key, which is the limit")]
+    CrowdedKey { clients: usize },
     /// The commands may have been applied, or may be later, or never. The table shows the outcome after a
     /// read barrier.
     #[error("outcome unknown: the commands may have been applied, or may be later")]

@@ -24,8 +24,9 @@
 //! decision of a transaction and ignores any later one (R1). Two leaders may therefore propose different
 //! decisions without harm, as long as each obeys the result of its proposal.
 //!
-//! Only [`ProposeError::NotLeader`], [`ProposeError::Busy`] and [`ProposeError::TooLarge`] mean that nothing
-//! happened. After any other error the commands may have been applied, or may still be.
+//! Only [`ProposeError::NotLeader`], [`ProposeError::Busy`], [`ProposeError::TooLarge`] and
+//! [`ProposeError::CrowdedKey`] mean that nothing happened. After any other error the commands may have been
+//! applied, or may still be.
 //!
 //! # Reads
 //!
@@ -95,6 +96,7 @@ pub(crate) use network::leader_watch::is_connection_refused;
 pub(crate) use network::service::RaftService;
 pub(crate) use replica::{Replica, SNAPSHOT_TIMEOUT};
 pub(crate) use table::expiry::ClosedPage;
+pub(crate) use table::layout::packed_table;
 pub use types::NodeId;
 pub(crate) use types::{Leader, Leadership, NodeStatus, ReplicaOptions, ReplicaParts, ReplicaStatus, Role};
 pub use unanimo_journal::DiskExecutor;

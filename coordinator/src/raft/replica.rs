@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Runs [`entry_size::check`] with the sizes in the table. After a failed read, which fails the replica,
-    /// it assumes the maximum.
+    /// the result does not matter.
     fn check_size(&self, commands: &[Command], encoded: usize) -> Result<(), ProposeError> {
         let storage = &self.shared.storage;
         let of_registration = |participant: &_| match storage.registration(participant) {
@@ -209,7 +209,8 @@ impl Replica {
             let bytes = storage.read(|table| record_bytes(table, transaction));
             bytes.unwrap_or(RECORD_BYTES)
         };
-        entry_size::check(commands, encoded, of_registration, of_record)
+        let binding = |slot: &_| self.binding(slot).ok().flatten();
+        entry_size::check(commands, encoded, of_registration, of_record, binding)
     }
 
     /// Applies a command and waits for its outcome without a timeout. After an error, either nothing was

@@ -2,7 +2,7 @@
 //!
 //! The changes of an entry and the applied position are written in one atomic batch. So a crash leaves the
 //! table at an entry boundary, and openraft applies the log from there. [`entry_size`](super::entry_size)
-//! ensures that each entry fits into one batch.
+//! keeps that batch small.
 //!
 //! A snapshot is consistent even if entries are applied while it is written: see
 //! [`read_view`](super::table::read_view). It holds decision records, horizon, idempotency keys,

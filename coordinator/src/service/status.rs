@@ -37,7 +37,7 @@ impl From<DriverError> for Status {
             DriverError::TooManyParticipants { .. } => {
                 with_retry_after(ErrorReason::Overloaded, message, TOO_MANY_PARTICIPANTS_RETRY)
             }
-            DriverError::NotAllowed(_) | DriverError::TooLarge { .. } => {
+            DriverError::NotAllowed(_) | DriverError::TooLarge { .. } | DriverError::CrowdedKey { .. } => {
                 refusal(ErrorReason::Malformed, message)
             }
             DriverError::UnknownParticipant { .. } => refusal(ErrorReason::UnknownParticipant, message),

@@ -9,7 +9,7 @@ use crate::cluster::{ReceivedMessage, TestCluster, TestParticipant, new_transact
 
 const DAY_MS: u64 = 86_400_000;
 
-async fn inquire(
+pub(crate) async fn inquire(
     cluster: &TestCluster,
     index: usize,
     inquirer: &str,

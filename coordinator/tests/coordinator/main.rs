@@ -26,6 +26,7 @@ mod health;
 mod idempotency;
 mod inquiry;
 mod interactive;
+mod large_values;
 mod leader_change;
 mod membership;
 mod metrics;

@@ -37,8 +37,7 @@ pub(crate) fn find<'a>(changes: &'a Changes, key: &[u8]) -> Option<Option<&'a [u
 pub struct Batch {
     /// Shared with the memtable from which the batch was made, because that memtable still serves reads.
     changes: Arc<Changes>,
-    /// Whether a table has built this batch from batches that it has already checked against the size limits.
-    /// If so, this batch may exceed them.
+    /// Whether the changes were checked against the size limits earlier. If so, this batch may exceed them.
     is_exempt: bool,
 }
 
@@ -46,6 +45,13 @@ impl Batch {
     /// A batch without changes.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// A batch without changes that no table refuses for its size. It is for changes that were admitted
+    /// earlier and have to be applied, such as a committed entry of a log. The caller keeps them near the
+    /// limits: a larger batch delays other writes, and much larger values may not survive a power loss.
+    pub fn unlimited() -> Self {
+        Self::from_changes(Arc::default())
     }
 
     /// Sets the value of `key`.
@@ -99,14 +105,6 @@ impl Batch {
     pub(crate) fn from_changes(changes: Arc<Changes>) -> Self {
         Self {
             changes,
-            is_exempt: true,
-        }
-    }
-
-    /// An empty batch for the blocks of a `PackedTable`. It is exempt from the limits.
-    pub(crate) fn packed() -> Self {
-        Self {
-            changes: Arc::default(),
             is_exempt: true,
         }
     }

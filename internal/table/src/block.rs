@@ -64,10 +64,12 @@ impl<'a> Entries<'a> {
 }
 
 /// Applies changes to one block, and adds the resulting block writes and removals to `blocks`. If `block` is
-/// `None`, the changes form new blocks after the last one.
+/// `None`, the changes form new blocks after the last one. A written key with the prefix `unpacked` gets a
+/// block of its own.
 pub(crate) fn change(
     block: Option<&Entry>,
     changes: &[ChangeRef<'_>],
+    unpacked: Option<&[u8]>,
     blocks: &mut Batch,
 ) -> Result<(), TableError> {
     let before: Vec<_> = block.into_iter().flat_map(entries).collect::<Result<_, _>>()?;
@@ -79,7 +81,15 @@ pub(crate) fn change(
         // `pack` overrides this removal if a new block has the same key.
         blocks.remove(last);
     }
-    pack(&after, blocks);
+    let stands_alone = |key: &[u8]| {
+        unpacked.is_some_and(|prefix| key.starts_with(prefix))
+            && changes
+                .binary_search_by(|(changed, _)| (*changed).cmp(key))
+                .is_ok()
+    };
+    for run in after.chunk_by(|(one, _), (next, _)| !stands_alone(one) && !stands_alone(next)) {
+        pack(run, blocks);
+    }
     Ok(())
 }
 
@@ -141,12 +151,15 @@ fn put(entries: &[(&[u8], &[u8])], bytes: usize, blocks: &mut Batch) {
 mod tests {
     use super::*;
 
+    /// The first key that is not packed.
+    const UNPACKED: u32 = 1 << 24;
+
     fn changed(block: Option<&Entry>, changes: &[(u32, Option<&[u8]>)]) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
-        let mut blocks = Batch::packed();
+        let mut blocks = Batch::unlimited();
         let keys: Vec<_> = changes.iter().map(|(key, _)| key.to_be_bytes()).collect();
         let values = changes.iter().map(|(_, value)| *value);
         let changes: Vec<_> = keys.iter().map(<[u8; 4]>::as_slice).zip(values).collect();
-        change(block, &changes, &mut blocks).unwrap();
+        change(block, &changes, Some(&UNPACKED.to_be_bytes()[..1]), &mut blocks).unwrap();
         let changes = blocks.into_changes().into_iter();
         changes.map(|(key, value)| (key.to_vec(), value)).collect()
     }
@@ -180,6 +193,24 @@ mod tests {
             .map(|(_, block)| block.as_ref().unwrap().len())
             .collect();
         assert!(sizes.len() == 2 && sizes[0].abs_diff(sizes[1]) < 300, "{sizes:?}");
+    }
+
+    #[test]
+    fn an_unpacked_key_splits_the_block_of_its_packed_neighbours_in_two() {
+        let keys = [2, 4, 6, 8].map(|number| (UNPACKED + number).to_be_bytes());
+        let mut packed = Batch::unlimited();
+        put(
+            &keys.each_ref().map(|key| (&key[..], &b"old"[..])),
+            0,
+            &mut packed,
+        );
+        let block = (
+            keys[3].to_vec(),
+            packed.change(keys[3]).flatten().unwrap().to_vec(),
+        );
+        let blocks = changed(Some(&block), &[(UNPACKED + 5, Some(b"new"))]);
+        let count = |(last, block): (_, Option<_>)| entries(&(last, block.unwrap())).count();
+        assert_eq!(blocks.into_iter().map(count).collect::<Vec<_>>(), [2, 1, 2]);
     }
 
     #[test]

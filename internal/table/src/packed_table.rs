@@ -19,12 +19,15 @@ const ESTIMATED_BLOCK_ENTRIES: usize = 8;
 /// that arrive in order, such as those of transactions, fill one block after another, so that sled writes one
 /// change instead of dozens. This requires large batches, such as those of a
 /// [`WriteBackTable`](crate::WriteBackTable), because each batch begins a new block after the last key. With
-/// keys in random order, packing is inefficient, because each small change rewrites a whole block.
+/// keys in random order, packing is inefficient, because each small change rewrites a whole block. Exclude
+/// such keys with [`except`](Self::except).
 ///
 /// A block is stored under the key of its last entry. So a key belongs to the first block stored at or after
 /// that key.
 pub struct PackedTable {
     base: Arc<dyn Table>,
+    /// The prefix of the keys that are not packed.
+    unpacked: Option<&'static [u8]>,
     /// Serialises `apply`.
     applying: Mutex<()>,
     /// Held for writing while a batch becomes visible, and for reading by scans, which read page by page.
@@ -36,14 +39,26 @@ impl PackedTable {
     pub fn new(base: Arc<dyn Table>) -> Self {
         Self {
             base,
+            unpacked: None,
             applying: Mutex::new(()),
             visible: RwLock::new(()),
         }
     }
 
+    /// Does not pack the keys with this prefix: each one that is written gets its own entry of the base table.
+    ///
+    /// That entry is a block of one, so the format does not depend on the prefix, and a table may be opened
+    /// with another prefix or with none. Keys that are packed already stay in their blocks, which later writes
+    /// split. Unpacking a whole block instead would turn one change into dozens.
+    #[must_use]
+    pub fn except(mut self, prefix: &'static [u8]) -> Self {
+        self.unpacked = Some(prefix);
+        self
+    }
+
     /// Converts a batch to changes of blocks.
     fn pack(&self, batch: &Batch) -> Result<Batch, TableError> {
-        let mut blocks = Batch::packed();
+        let mut blocks = Batch::unlimited();
         let mut changes = batch.changes().peekable();
         while let Some((first, value)) = changes.next() {
             let block = self.block(first)?;
@@ -55,7 +70,7 @@ impl PackedTable {
             }) {
                 inside.push(change);
             }
-            block::change(block.as_ref(), &inside, &mut blocks)?;
+            block::change(block.as_ref(), &inside, self.unpacked, &mut blocks)?;
         }
         Ok(blocks)
     }
@@ -108,7 +123,9 @@ impl Table for PackedTable {
                 }
             }
             match blocks.last() {
-                Some((last, _)) if blocks.len() == wanted => next = [last.as_slice(), &[0]].concat(),
+                Some((last, _)) if blocks.len() == wanted && found.len() < limit => {
+                    next = [last.as_slice(), &[0]].concat();
+                }
                 Some(_) | None => return Ok(found),
             }
         }

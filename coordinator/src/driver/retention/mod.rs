@@ -29,7 +29,7 @@ const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of records in a command. Their ids take 16 KiB of the log.
 const RECORDS_PER_COMMAND: usize = 1024;
 /// Maximum number of idempotency keys in a command. With their clients and transactions they take less than
-/// 32 KiB of the log.
+/// 32 KiB of the log, and their changes fit into one entry even if a large binding refills each slot.
 const KEYS_PER_COMMAND: usize = 128;
 
 /// Advances cluster time and drops expired entries while this node leads.

@@ -202,7 +202,7 @@ async fn propose<F: Future<Output = Result<Vec<CommandResult>, ProposeError>>>(
                 }
             }
             // A definite error: no command of the batch was proposed.
-            Err(ProposeError::TooLarge { .. }) if commands.len() > 1 => {
+            Err(ProposeError::TooLarge { .. } | ProposeError::CrowdedKey { .. }) if commands.len() > 1 => {
                 let mut commands = Arc::unwrap_or_clone(commands);
                 let half = commands.len() / 2;
                 groups.push((commands.split_off(half), waiting.split_off(half)));

@@ -110,7 +110,10 @@ impl From<ProposeError> for MembershipError {
         match error {
             ProposeError::NotLeader { leader } => Self::NotLeader { leader },
             ProposeError::Failed(reason) => Self::Failed(reason),
-            ProposeError::Busy | ProposeError::TooLarge { .. } | ProposeError::Unknown => Self::Unconfirmed,
+            ProposeError::Busy
+            | ProposeError::TooLarge { .. }
+            | ProposeError::CrowdedKey { .. }
+            | ProposeError::Unknown => Self::Unconfirmed,
         }
     }
 }

@@ -26,7 +26,8 @@ const PREAMBLE_BYTES: u64 = 16;
 const CHUNK_HEAD_BYTES: usize = 16;
 /// A chunk is written once it has this size.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Leaves room for the entry that takes a chunk past `CHUNK_BYTES`. A table entry has at most 65 KiB.
+/// Leaves room for the entry that takes a chunk past `CHUNK_BYTES`. See [`entry_size`](crate::raft::entry_size)
+/// for the size of the largest.
 const MAX_CHUNK_BYTES: usize = CHUNK_BYTES + 128 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -83,7 +83,8 @@ impl<'a> Changes<'a> {
         table.apply(batch).map_err(io::Error::other)?;
         Ok(Self {
             table,
-            batch: Batch::new(),
+            // Like the batches of entries, so that each value that a replica has applied can be installed.
+            batch: Batch::unlimited(),
             bytes: 0,
         })
     }
@@ -153,7 +154,7 @@ impl<'a> Changes<'a> {
         }
         self.bytes = 0;
         self.table
-            .apply(std::mem::take(&mut self.batch))
+            .apply(std::mem::replace(&mut self.batch, Batch::unlimited()))
             .map_err(io::Error::other)
     }
 

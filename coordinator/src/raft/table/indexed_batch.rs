@@ -58,7 +58,8 @@ impl<'a> IndexedBatch<'a> {
             horizon: Cell::default(),
             settings,
             lists,
-            batch: Batch::new(),
+            // Refusing a committed entry would stop every replica, again at each start.
+            batch: Batch::unlimited(),
             bytes: 0,
         }
     }

@@ -5,7 +5,7 @@
 //! | `d` + transaction | decision record |
 //! | `u` + transaction | empty; exists while a decided transaction lacks acknowledgements |
 //! | `h` | horizon: cluster time, and the watermark below which all transactions are closed |
-//! | `k` + slot of an idempotency key | its transaction, the hash of the request, the owner, and which other clients have slots |
+//! | `k` + slot of an idempotency key | its transaction and attempt, the hash of the request, the owner, and which other clients have slots |
 //! | `n` + serial number | revoked certificate |
 //! | `r` + participant | registration |
 //! | `s` + outcome, time, number | entry of the audit trail |
@@ -21,6 +21,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use thiserror::Error;
 use unanimo_core::access::SerialNumber;
@@ -34,7 +35,7 @@ use unanimo_proto::storage::{
     UnreadableRecord, decode_audit_entry, decode_binding, decode_decision_record, decode_horizon,
     decode_registration, decode_revocation,
 };
-use unanimo_table::{Batch, Table, TableError};
+use unanimo_table::{Batch, PackedTable, Table, TableError};
 
 use super::applied_state::NewerLevel;
 
@@ -55,8 +56,8 @@ pub(in crate::raft) const AUDIT: (&[u8], &[u8]) = (b"s", b"t");
 /// Decided transactions that lack acknowledgements.
 pub(in crate::raft) const UNENDED: (&[u8], &[u8]) = (b"u", b"v");
 
-/// Maximum size of a registration with one address, an idempotency key or a revocation; their fields are
-/// bounded.
+/// Maximum size of a registration with one address, of a revocation, or of the `k` and `t` keys of a slot;
+/// their fields are bounded.
 pub(in crate::raft) const SMALL_BYTES: usize = 512;
 /// Maximum size that each shared address adds to a registration, with its tag and length.
 const ADDRESS_BYTES: usize = Addresses::MAX_BYTES + 4;
@@ -65,6 +66,9 @@ pub(in crate::raft) const REGISTRATION_BYTES: usize = SMALL_BYTES + Addresses::L
 /// Maximum size of a decision record: three lists of up to 64 members with names of up to 64 bytes, and the
 /// results or a typed refusal.
 pub(in crate::raft) const RECORD_BYTES: usize = 16 * 1024 + unanimo_core::Output::MAX_BYTES;
+/// Size of a large binding, without its list of other clients: that of an interactive transaction with 64
+/// members, and its initiator's result or typed refusal.
+pub(in crate::raft) const BINDING_BYTES: usize = 6 * 1024 + unanimo_core::Output::MAX_BYTES;
 /// Separates an idempotency key from the client's name. Keys are printable, so they never contain this byte.
 const CLIENT_SEPARATOR: u8 = 0;
 /// Maximum size of a change with a short key, such as a transaction id, and a small or empty value.
@@ -86,6 +90,12 @@ impl From<ReadTableError> for io::Error {
     fn from(error: ReadTableError) -> Self {
         Self::other(error)
     }
+}
+
+/// Packs the entries into blocks of `base`, which saves writes because transactions arrive in id order.
+/// Idempotency keys are left out: they arrive in random order, so each would rewrite a block.
+pub(crate) fn packed_table(base: Arc<dyn Table>) -> PackedTable {
+    PackedTable::new(base).except(BINDINGS.0)
 }
 
 pub(super) fn record_key(transaction: TransactionId) -> [u8; 17] {

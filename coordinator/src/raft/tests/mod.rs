@@ -6,6 +6,7 @@ mod cluster;
 mod connection_pool;
 mod crash;
 mod fixture;
+mod idempotency_keys;
 mod log_identity;
 mod openraft_suite;
 mod panic;

@@ -7,14 +7,14 @@ use tempfile::TempDir;
 use unanimo_core::table::{Command, Horizon, Proposal};
 use unanimo_core::{Decision, Members, RequestHash, Timestamp, TransactionId};
 use unanimo_journal::{DiskExecutor, SimulatedDisk};
-use unanimo_table::{PackedTable, SledOptions, SledTable, Table, WriteBackTable};
+use unanimo_table::{SledOptions, SledTable, Table, WriteBackTable};
 
 use super::fixture::{apply, entry, participant, snapshots};
 use crate::raft::adapter::type_config::Entry;
 use crate::raft::failure::NodeFailure;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::table::expiry;
-use crate::raft::table::layout::{RECORDS, UNENDED};
+use crate::raft::table::layout::{RECORDS, UNENDED, packed_table};
 
 const WINDOWS: u64 = 20;
 /// Commands per entry.
@@ -54,7 +54,7 @@ fn run(number: u64, members: &Members) -> [Command; 2] {
     [decide, acknowledge]
 }
 
-fn bytes_in(folder: &Path) -> u64 {
+pub(super) fn bytes_in(folder: &Path) -> u64 {
     let size = |entry: std::fs::DirEntry| {
         let metadata = entry.metadata().unwrap();
         if metadata.is_dir() {
@@ -87,7 +87,7 @@ async fn the_table_stays_bounded_over_many_windows() {
     let folder = TempDir::new().unwrap();
     let opened = SledTable::open(folder.path().join("table"), SledOptions::new("packed decision")).unwrap();
     // As in a node, but without the background writer: checkpoints flush the memtable.
-    let (table, _) = WriteBackTable::new(Arc::new(PackedTable::new(Arc::new(opened.table))));
+    let (table, _) = WriteBackTable::new(Arc::new(packed_table(Arc::new(opened.table))));
     let table: Arc<dyn Table> = Arc::new(table);
     let store = snapshots(&SimulatedDisk::new());
     let mut machine =

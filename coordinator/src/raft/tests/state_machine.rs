@@ -15,7 +15,7 @@ use unanimo_core::{
 };
 use unanimo_journal::{DiskExecutor, SimulatedDisk};
 use unanimo_proto::storage::{encode_commands, encode_registration};
-use unanimo_table::{Batch, Entry as Pair, MemoryTable, Table, TableError};
+use unanimo_table::{Batch, Entry as Pair, MAX_BATCH_BYTES, MemoryTable, Table, TableError};
 
 use super::fixture::{
     SeededRng, acknowledge, apply, bind_as, contents, decide, entry, membership, participant, register, slot,
@@ -290,15 +290,24 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
     let batches = table.batches.lock().unwrap().clone();
     assert_eq!(batches.len(), 2, "{batches:?}");
     assert!(
-        batches.iter().all(|bytes| *bytes > 2 * 1024 * 1024),
+        batches
+            .iter()
+            .all(|bytes| (2 * 1024 * 1024..=MAX_BATCH_BYTES).contains(bytes)),
         "{batches:?}"
     );
 }
 
 /// Whether the commands fit into one entry, with the records in this table.
-fn fits(table: &dyn Table, commands: &[Command], encoded: usize) -> bool {
+pub(super) fn fits(table: &dyn Table, commands: &[Command], encoded: usize) -> bool {
     let record_bytes = |transaction| layout::record_bytes(table, transaction).unwrap();
-    entry_size::check(commands, encoded, |_| SMALL_BYTES, record_bytes).is_ok()
+    entry_size::check(
+        commands,
+        encoded,
+        |_| SMALL_BYTES,
+        record_bytes,
+        |slot| layout::binding(table, slot).unwrap(),
+    )
+    .is_ok()
 }
 
 /// A split entry would delay the decisions in its second half by a round of replication.
@@ -319,7 +328,13 @@ async fn a_burst_of_acknowledgements_fits_into_one_entry_once_its_records_are_kn
 fn a_backlog_of_acknowledgements_is_refused_without_reading_its_records() {
     let backlog: Vec<_> = (0..1_025).map(|number| acknowledge(number, [1])).collect();
     let encoded = encode_commands(&backlog).len();
-    let checked = entry_size::check(&backlog, encoded, |_| SMALL_BYTES, |_| panic!("a record is read"));
+    let checked = entry_size::check(
+        &backlog,
+        encoded,
+        |_| SMALL_BYTES,
+        |_| panic!("a record is read"),
+        |_| None,
+    );
     assert!(checked.is_err());
 }
 
@@ -349,8 +364,17 @@ fn the_size_of_an_entry_includes_the_registrations_it_changes() {
         witnesses: (0..300).map(|number| (participant(number), witness)).collect(),
     }];
     let encoded = encode_commands(&entry).len();
-    assert!(entry_size::check(&entry, encoded, |_| SMALL_BYTES, |_| RECORD_BYTES).is_ok());
-    assert!(entry_size::check(&entry, encoded, |_| REGISTRATION_BYTES, |_| RECORD_BYTES).is_err());
+    assert!(entry_size::check(&entry, encoded, |_| SMALL_BYTES, |_| RECORD_BYTES, |_| None).is_ok());
+    assert!(
+        entry_size::check(
+            &entry,
+            encoded,
+            |_| REGISTRATION_BYTES,
+            |_| RECORD_BYTES,
+            |_| None
+        )
+        .is_err()
+    );
 }
 
 /// As many commands as fit into one entry.

@@ -4,7 +4,7 @@
 use tonic::{Request, Response, Status};
 use unanimo_core::access::Call;
 use unanimo_core::participant::MAX_INQUIRIES;
-use unanimo_core::{ParticipantId, TransactionId};
+use unanimo_core::{AbortReason, Decision, ParticipantId, Reason, TransactionId};
 use unanimo_proto::{
     ErrorReason, Inquiry, InquiryAnswer, MalformedMessage, check_cluster, definite, refusal, refused, v1,
 };
@@ -59,7 +59,7 @@ impl CoordinatorService {
         self.driver.check_inquirer(&inquirer)?;
         let answers = answers
             .into_iter()
-            .map(|(transaction, answer)| answer.to_wire(transaction));
+            .map(|(transaction, answer)| without_value(answer).to_wire(transaction));
         Ok(Response::new(v1::InquireReply {
             cluster: self.cluster.as_str().into(),
             answers: answers.collect(),
@@ -130,6 +130,15 @@ impl CoordinatorService {
         }
         Ok(answers.into_iter().map(|(_, answer)| answer).collect())
     }
+}
+
+/// Drops the value of a typed refusal. It is meant for the initiator, and the values of a full call would
+/// exceed the limit of a message, so that the inquirer would stay in doubt.
+fn without_value(mut answer: InquiryAnswer) -> InquiryAnswer {
+    if let InquiryAnswer::Decided(Decision::Abort(AbortReason::VotedNo { reason, .. })) = &mut answer {
+        *reason = Reason::new(reason.cause(), reason.text());
+    }
+    answer
 }
 
 /// Parses an inquiry. Accepts as many members as any configuration allows, even if this node's limit is

@@ -65,8 +65,7 @@ impl WriteBack {
             {
                 let mut memory = self.write();
                 self.check()?;
-                // An empty memtable accepts any batch, because a single batch of a `PackedTable` may exceed
-                // the limit.
+                // An empty memtable accepts any batch, because an unlimited batch may exceed the limit.
                 if memory.active.is_empty() || memory.active.bytes() + bytes <= MAX_BATCH_BYTES {
                     memory.active.merge(batch);
                     return Ok(memory.active.bytes());

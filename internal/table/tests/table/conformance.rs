@@ -38,6 +38,7 @@ fn a_write_back_table_conforms() {
 #[test]
 fn a_packed_table_conforms() {
     conformance(&|| Arc::new(PackedTable::new(Arc::new(MemoryTable::new()))));
+    conformance(&|| Arc::new(PackedTable::new(Arc::new(MemoryTable::new())).except(b"")));
     conformance_on_disk(&|base| {
         let blocks = PackedTable::new(Arc::new(base));
         let (table, writer) = WriteBackTable::new(Arc::new(blocks));

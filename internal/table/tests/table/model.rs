@@ -290,7 +290,16 @@ proptest! {
         steps in prop::collection::vec(step(), 1..80),
     ) {
         let base = MemoryTable::new();
-        let table = PackedTable::new(Arc::new(base.clone()));
+        // Each start may exclude other keys from packing, as after an upgrade or a rollback.
+        let open = |seed: u64| {
+            let table = PackedTable::new(Arc::new(base.clone()));
+            match seed % 3 {
+                0 => table,
+                1 => table.except(&[1]),
+                _ => table.except(&[]),
+            }
+        };
+        let mut table = open(steps.len() as u64);
         let mut model = Model::new();
         // Every state since the last checkpoint, beginning with the checkpointed state.
         let mut states = vec![Model::new()];
@@ -298,6 +307,7 @@ proptest! {
             match step {
                 Step::Restart(seed) => {
                     base.crash(*seed);
+                    table = open(*seed);
                     model = contents(&table);
                     prop_assert!(states.contains(&model), "not a state since the checkpoint: {:?}", model);
                     states = vec![model.clone()];

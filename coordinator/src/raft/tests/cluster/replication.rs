@@ -168,7 +168,12 @@ async fn proposals_in_flight_at_a_leader_stop_are_applied_or_unknown() {
         let found = next.replica.record(transaction(*number)).unwrap();
         match result {
             Ok(_) => assert!(found.is_some(), "{number} was confirmed but is lost"),
-            Err(ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::TooLarge { .. }) => {
+            Err(
+                ProposeError::NotLeader { .. }
+                | ProposeError::Busy
+                | ProposeError::TooLarge { .. }
+                | ProposeError::CrowdedKey { .. },
+            ) => {
                 assert!(found.is_none(), "{number} was refused but is applied");
             }
             Err(ProposeError::Unknown | ProposeError::Failed(_)) => {}
