@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use unanimo_core::participant::must_apply;
-use unanimo_core::{Operation, Resolution, TransactionId};
+use unanimo_core::{Operation, Reason, Resolution, TransactionId};
 
 use crate::schedule::Move;
 
@@ -54,7 +54,10 @@ impl Bank {
         let text = std::str::from_utf8(operation.as_bytes()).unwrap_or("");
         match Move::parse(text) {
             Some(Move::By(by)) if by < 0 && self.free() + by < 0 => Resolution::No {
-                reason: "not enough".into(),
+                reason: match self.books.balance + by {
+                    ..0 => Reason::refuse(self.books.balance),
+                    _ => Reason::busy("the amount is held"),
+                },
             },
             Some(Move::By(by)) => {
                 let held = self.holds.entry(transaction).or_insert(0);

@@ -99,6 +99,8 @@ counted! {
     IdTooFarAhead "id_too_far_ahead";
     KeyFoundItsTransaction "key_found_its_transaction";
     EqualKeyOfAnotherClient "equal_key_of_another_client";
+    KeyPassed "key_passed";
+    KeyLeftOpen "key_left_open";
     KeyReleased "key_released";
     PartOfTheTailSurvived "part_of_the_tail_survived";
     UnforcedRecordSurvived "unforced_record_survived";

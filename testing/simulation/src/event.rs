@@ -24,6 +24,8 @@ pub(crate) use line::Names;
 pub(crate) enum Conclusion {
     Committed,
     Aborted,
+    /// The key's latest attempt is aborted, and another may follow.
+    Failed,
     /// Definitely refused: no attempt of this call has started anything.
     Refused(crate::message::RefusalReason),
     /// Timed out before any attempt was sent. Neither this call nor an earlier one has started anything.

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use unanimo_core::attempt::Attempt;
+use unanimo_core::coordinator::ClientKey;
 use unanimo_core::{ClientId, IdempotencyKey};
 
 /// An idempotency key, and the process that uses it.
@@ -10,6 +12,8 @@ use unanimo_core::{ClientId, IdempotencyKey};
 pub(crate) struct Key {
     pub(crate) number: u64,
     pub(crate) caller: KeyUser,
+    /// Whether the process asks for further attempts after an abort. A script marks that with `+`.
+    pub(crate) has_attempts: bool,
 }
 
 /// The process that uses an idempotency key.
@@ -30,8 +34,16 @@ impl Key {
         (self.number, self.caller == KeyUser::Other)
     }
 
+    /// The kind of binding that the process asks for.
+    pub(crate) fn attempt(self) -> &'static Attempt {
+        match self.has_attempts {
+            true => &Attempt::OneShot,
+            false => &Attempt::Only,
+        }
+    }
+
     /// The key on the wire, and the client in the caller's certificate.
-    pub(crate) fn to_core(self) -> (IdempotencyKey, Option<ClientId>) {
+    pub(crate) fn to_core(self) -> ClientKey {
         let key = IdempotencyKey::new(&format!("k{}", self.number));
         let client = match self.caller {
             KeyUser::PlainText => None,
@@ -39,7 +51,11 @@ impl Key {
             KeyUser::Other => Some(ClientId::new("other")),
         };
         match (key, client.transpose()) {
-            (Ok(key), Ok(client)) => (key, client),
+            (Ok(key), Ok(client)) => ClientKey {
+                key,
+                client,
+                holder: None,
+            },
             malformed => unreachable!("generated key or client id is invalid: {malformed:?}"),
         }
     }
@@ -47,7 +63,7 @@ impl Key {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.number)?;
+        write!(f, "{}{}", self.number, if self.has_attempts { "+" } else { "" })?;
         match self.caller {
             KeyUser::PlainText => Ok(()),
             KeyUser::Client => f.write_str("/client"),
@@ -66,7 +82,11 @@ impl FromStr for Key {
             Some((number, "other")) => (number, KeyUser::Other),
             Some(_) => return Err(()),
         };
-        let number = number.parse().map_err(|_| ())?;
-        Ok(Self { number, caller })
+        let marked = number.strip_suffix('+');
+        Ok(Self {
+            number: marked.unwrap_or(number).parse().map_err(|_| ())?,
+            caller,
+            has_attempts: marked.is_some(),
+        })
     }
 }

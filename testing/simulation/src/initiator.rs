@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
+use unanimo_core::attempt::{NextAttempt, Standing};
 use unanimo_core::{
-    BranchInput, CallEnd, EarlierCall, Generation, JoinAnswer, JoinRequest, LastRefusal, Members, Operation,
-    Reach, RequestHash, Timestamp, TransactionId,
+    BranchInput, CallEnd, Decision, EarlierCall, Generation, JoinAnswer, JoinRequest, LastRefusal, Members,
+    Operation, Reach, RequestHash, Timestamp, TransactionId,
 };
 
 use crate::counters::Sometimes;
@@ -14,10 +15,14 @@ use crate::node::Node;
 use crate::rng::Rng;
 use crate::schedule::{MS, Move, RequestKind, Time, Work};
 use crate::state::{Initiator, Stage};
-use crate::world::{Timer, World};
+use crate::world::{EPOCH_MS, Timer, World};
 
 /// Timeout of the last retry, which an initiator without an outcome makes after the faults have stopped.
 const LAST_TIMEOUT: Time = 60_000 * MS;
+/// The most requests that a call sends under a key with attempts.
+const MAX_REQUESTS: u8 = 3;
+/// The transactions of later attempts have numbers from here on, above those of schedules.
+const FIRST_LATER_ATTEMPT: u32 = 100_000;
 
 impl World {
     fn work(&self, node_index: usize) -> Work {
@@ -140,6 +145,7 @@ impl World {
                     transaction,
                     request,
                     key: *key,
+                    after: initiator.after.map(|(after, _)| after),
                 }
             }
             (Stage::Requesting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
@@ -230,13 +236,21 @@ impl World {
             CoordinatorReply::Registered(..) | CoordinatorReply::Inquired(_) => {
                 unreachable!("unexpected reply to an initiator: {answer:?}")
             }
-            CoordinatorReply::Decided(transaction, decision) => {
-                let conclusion = if decision.is_commit() {
-                    Conclusion::Committed
-                } else {
-                    Conclusion::Aborted
-                };
-                self.conclude(node_index, transaction, conclusion);
+            CoordinatorReply::Decided(transaction, Decision::Commit, _) => {
+                self.conclude(node_index, transaction, Conclusion::Committed);
+            }
+            CoordinatorReply::Decided(transaction, Decision::Abort(reason), answer) => {
+                match answer.standing {
+                    Standing::Final => self.conclude(node_index, transaction, Conclusion::Aborted),
+                    Standing::Open => {
+                        self.conclude(node_index, transaction, Conclusion::Failed);
+                        let initiator = &self.initiators[node_index];
+                        let has_tried = initiator.after.is_some() || initiator.id == Some(transaction);
+                        if NextAttempt::after(reason.cause(), has_tried) != NextAttempt::LeaveToLaterCall {
+                            self.request_next_attempt(node_index, transaction);
+                        }
+                    }
+                }
             }
             CoordinatorReply::Begun(at) => self.handle_begin_reply(node_index, at),
             CoordinatorReply::Undecided => self.conclude_own(node_index, Conclusion::Undecided),
@@ -317,7 +331,13 @@ impl World {
         let initiator = &mut self.initiators[node_index];
         let backoff = initiator.backoff.next_delay().as_micros() as Time;
         if self.now + backoff >= initiator.deadline {
-            return self.conclude_own(node_index, conclusion);
+            self.conclude_own(node_index, conclusion);
+            // The client library never names an attempt that may be undecided, but the cluster must not rely
+            // on that.
+            if let Some(undecided) = self.initiators[node_index].id {
+                self.request_next_attempt(node_index, undecided);
+            }
+            return;
         }
         self.calls += 1;
         let call = self.calls;
@@ -378,6 +398,32 @@ impl World {
         }
     }
 
+    /// Sends the request again under a new id, if its key has attempts. A new initiator does that, because
+    /// each has one id.
+    fn request_next_attempt(&mut self, node_index: usize, after: TransactionId) {
+        let (previous, work) = (&self.initiators[node_index], self.work(node_index));
+        let requests = 1 + previous.after.map_or(0, |(_, earlier)| earlier);
+        let has_attempts =
+            matches!(work.kind, RequestKind::Submit { key: Some(key), .. } if key.has_attempts);
+        if !has_attempts || !self.is_faulty || requests == MAX_REQUESTS {
+            return;
+        }
+        let index = self.initiators.len();
+        let work = Work {
+            at_ms: self.now / MS,
+            transaction: FIRST_LATER_ATTEMPT + index as u32,
+            node: previous.node,
+            ..work
+        };
+        self.name_transaction(work.transaction, Timestamp::from_unix_ms(EPOCH_MS + work.at_ms));
+        self.initiators.push(Initiator {
+            after: Some((after, requests)),
+            ..Initiator::new(&work)
+        });
+        Rc::make_mut(&mut self.schedule).works.push(work);
+        self.begin_work(index);
+    }
+
     /// The application restarts before it has stored the result, and retries the call with the same id and
     /// key.
     fn restart_application(&mut self, node_index: usize) {
@@ -388,6 +434,7 @@ impl World {
             node: ended.node,
             id: ended.id,
             request: ended.request.clone(),
+            after: ended.after,
             joined: ended.joined.clone(),
             ..Initiator::new(&work)
         };

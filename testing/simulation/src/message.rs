@@ -3,12 +3,13 @@
 use std::fmt;
 use std::rc::Rc;
 
+use unanimo_core::attempt::Standing;
 use unanimo_core::coordinator::Refusal;
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply};
 use unanimo_core::table::{Command, Witness};
 use unanimo_core::{
-    BranchInput, Decision, Generation, JoinAnswer, Members, Request, RequestHash, Timestamp, TransactionId,
-    Vote,
+    BranchInput, Decision, Generation, JoinAnswer, Members, Request, RequestHash, Results, Timestamp,
+    TransactionId, Vote,
 };
 
 use crate::idempotency_key::Key;
@@ -37,6 +38,8 @@ pub(crate) enum CoordinatorRequest {
         transaction: TransactionId,
         request: Rc<Request>,
         key: Option<Key>,
+        /// The aborted attempt that this one follows.
+        after: Option<TransactionId>,
     },
     Begin,
     Commit {
@@ -69,7 +72,7 @@ impl CoordinatorRequest {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CoordinatorReply {
-    Decided(TransactionId, Decision),
+    Decided(TransactionId, Decision, Answer),
     Begun(Timestamp),
     /// Sent only in reply to an `Outcome` query.
     Undecided,
@@ -77,6 +80,22 @@ pub(crate) enum CoordinatorReply {
     Registered(Witness, RegistrationReply),
     Inquired(Vec<(TransactionId, RequestHash, InquiryAnswer)>),
     Refused(RefusalReason),
+}
+
+impl CoordinatorReply {
+    /// An outcome, whose [`Answer`] the node fills in when it sends the reply.
+    pub(crate) fn decided(transaction: TransactionId, decision: Decision) -> Self {
+        let (results, standing) = (Results::new(), Standing::Final);
+        Self::Decided(transaction, decision, Answer { results, standing })
+    }
+}
+
+/// What a reply has beside the decision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answer {
+    pub(crate) results: Results,
+    /// The standing of the key; final for a call without one.
+    pub(crate) standing: Standing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -263,7 +282,7 @@ impl Message {
                 | CoordinatorRequest::Inquire(_) => None,
             },
             Self::Answered {
-                answer: CoordinatorReply::Decided(transaction, _),
+                answer: CoordinatorReply::Decided(transaction, ..),
                 ..
             }
             | Self::Input { transaction, .. }

@@ -37,6 +37,7 @@ fn the_rules_hold_and_transactions_commit_and_abort() {
         "adopted_by_a_new_leader",
         "tombstone_refused_a_prepare",
         "renewal_overtaken",
+        "key_passed",
     ] {
         assert!(counters[counter] > 0, "{counter}: {counters:?}");
     }
@@ -173,6 +174,7 @@ fn a_retry_after_a_lost_result_gets_the_same_outcome() {
     for (call, concluded) in [
         ("submit", "Committed"),
         ("submit-with-key 1", "Committed"),
+        ("submit-with-key 1+", "Committed"),
         ("interactive", "Committed"),
         ("interactive-abort", "Aborted"),
     ] {

@@ -16,8 +16,9 @@ mod run;
 
 use std::time::Duration;
 
+use unanimo_core::attempt::Attempt;
 use unanimo_core::coordinator::{Freshness, Refusal};
-use unanimo_core::table::DecisionTable;
+use unanimo_core::table::{DecisionTable, View as _};
 use unanimo_core::{Limits, Timestamp, TransactionId, TransactionPhase};
 
 use crate::counters::Sometimes;
@@ -81,6 +82,7 @@ impl World {
                         sender,
                         call,
                         request,
+                        bound: Attempt::Only,
                     },
                     Freshness::Applied,
                 );
@@ -139,7 +141,21 @@ impl World {
         }
     }
 
-    fn answer_caller(&mut self, node_index: usize, caller: &Caller, answer: CoordinatorReply) {
+    fn answer_caller(&mut self, node_index: usize, caller: &Caller, mut answer: CoordinatorReply) {
+        if let CoordinatorReply::Decided(transaction, decision, rest) = &mut answer {
+            rest.standing = caller.bound.standing(decision);
+            let table = &self.coordinators[node_index].replica.table;
+            let Ok(horizon) = table.horizon();
+            match table.records().get(transaction) {
+                _ if !decision.is_commit() => {}
+                Some(record) => rest.results = record.results.clone(),
+                // The run has outlived the record, and with it the results.
+                None if horizon.has_closed(*transaction) => {
+                    answer = CoordinatorReply::Refused(RefusalReason::Expired);
+                }
+                None => {}
+            }
+        }
         let (me, call) = (Node::Coordinator(node_index as u8), caller.call);
         self.reply(me, caller.sender, Message::Answered { call, answer });
     }

@@ -1,12 +1,13 @@
 //! Requests of initiators and participants.
 
+use unanimo_core::attempt::Attempt;
 use unanimo_core::coordinator::{
     self, AbortStep, ClientKey, CommitRequest, CommitStep, Freshness, KeyResolution, KeyStep, KeyedRequest,
     OutcomeStep, bind_key, resolve_key,
 };
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Command, CommandResult, KeyBinding, KeySlot};
-use unanimo_core::{ClientId, Decision, IdempotencyKey, RequestHash, TransactionId};
+use unanimo_core::{Decision, RequestHash, TransactionId};
 
 use crate::counters::Sometimes;
 use crate::event::Event;
@@ -28,11 +29,13 @@ pub(super) enum RequestStep {
     /// Like `Propose`, for a command that binds an idempotency key to a transaction that starts once the key
     /// is bound.
     Start(Command),
+    /// Takes this step for a caller whose key is bound to such an attempt.
+    Bound(Attempt, Box<Self>),
 }
 
 impl RequestStep {
     fn decided(transaction: TransactionId, decision: Decision) -> Self {
-        Self::Answer(CoordinatorReply::Decided(transaction, decision))
+        Self::Answer(CoordinatorReply::decided(transaction, decision))
     }
 }
 
@@ -42,10 +45,14 @@ impl World {
         self.proceed(node_index, caller, next);
     }
 
-    fn proceed(&mut self, node_index: usize, caller: Caller, next: Result<RequestStep, RefusalReason>) {
+    fn proceed(&mut self, node_index: usize, mut caller: Caller, next: Result<RequestStep, RefusalReason>) {
         match next {
             Err(why) => self.refuse(node_index, &caller, why),
             Ok(RequestStep::Answer(answer)) => self.answer_caller(node_index, &caller, answer),
+            Ok(RequestStep::Bound(attempt, step)) => {
+                caller.bound = attempt;
+                self.proceed(node_index, caller, Ok(*step));
+            }
             Ok(RequestStep::ReadBarrier) => self.barrier(node_index, Continuation::RequestBarrier(caller)),
             Ok(RequestStep::Join(transaction, hash)) => self.join_run(node_index, caller, transaction, hash),
             Ok(RequestStep::Propose(command)) => {
@@ -88,18 +95,19 @@ impl World {
                 transaction,
                 request,
                 key,
+                after,
             } => {
+                let (request, after) = (CommitRequest::one_shot(*transaction, request), *after);
                 let Some(key) = key else {
-                    let request = CommitRequest::one_shot(*transaction, request);
                     return self.join_or_start(node_index, &request, freshness);
                 };
-                let (key, client) = key.to_core();
-                let named = ClientKey {
-                    key: key.clone(),
-                    client: client.clone(),
-                    holder: None,
+                let (key, attempt) = (&key.to_core(), key.attempt());
+                let keyed = KeyedRequest {
+                    key,
+                    request,
+                    attempt,
+                    after,
                 };
-                let keyed = KeyedRequest::only(&named, *transaction, request);
                 match bind_key(&self.rules(node_index), &keyed, freshness)? {
                     KeyStep::Bound(binding) => {
                         self.run_bound_transaction(node_index, &binding, &keyed, freshness)?
@@ -109,14 +117,11 @@ impl World {
                         return Err(RefusalReason::Overloaded);
                     }
                     KeyStep::Bind { binding, starts } => {
-                        if self.belongs_to_another(node_index, &key, client.as_ref()) {
+                        if self.belongs_to_another(node_index, key) {
                             self.observer.sometimes(Sometimes::EqualKeyOfAnotherClient);
                         }
-                        let command = Command::Bind {
-                            key,
-                            binding,
-                            after: None,
-                        };
+                        let key = key.key.clone();
+                        let command = Command::Bind { key, binding, after };
                         match starts {
                             true => RequestStep::Start(command),
                             false => RequestStep::Propose(command),
@@ -153,16 +158,16 @@ impl World {
                     transaction,
                     request,
                     key: Some(key),
+                    after,
                 },
                 CommandResult::Bound(binding),
             ) => {
-                let (key, client) = key.to_core();
-                let named = ClientKey {
-                    key,
-                    client,
-                    holder: None,
+                let keyed = KeyedRequest {
+                    key: &key.to_core(),
+                    request: CommitRequest::one_shot(*transaction, request),
+                    attempt: key.attempt(),
+                    after: *after,
                 };
-                let keyed = KeyedRequest::only(&named, *transaction, request);
                 self.run_bound_transaction(node_index, &binding, &keyed, Freshness::Applied)
             }
             (CoordinatorRequest::Abort { transaction, .. }, CommandResult::Decided(record)) => {
@@ -184,10 +189,10 @@ impl World {
     }
 
     /// Whether another client has used the key first.
-    fn belongs_to_another(&self, node_index: usize, key: &IdempotencyKey, client: Option<&ClientId>) -> bool {
+    fn belongs_to_another(&self, node_index: usize, key: &ClientKey) -> bool {
         let table = &self.coordinators[node_index].replica.table;
-        let first = table.bindings().get(&KeySlot::from(key.clone()));
-        first.is_some_and(|first| first.owner.is_some() && first.owner.as_ref() != client)
+        let first = table.bindings().get(&KeySlot::from(key.key.clone()));
+        first.is_some_and(|first| first.owner.is_some() && first.owner != key.client)
     }
 
     /// Runs the transaction that the key is bound to.
@@ -202,15 +207,24 @@ impl World {
         if transaction != binding.transaction {
             self.observer.sometimes(Sometimes::KeyFoundItsTransaction);
         }
-        match resolve_key(&self.rules(node_index), binding, keyed)? {
-            KeyResolution::Outlived(decision) => Ok(RequestStep::decided(transaction, decision)),
-            KeyResolution::Decided(decision) => Ok(RequestStep::decided(binding.transaction, decision)),
+        let (attempt, step) = match resolve_key(&self.rules(node_index), binding, keyed)? {
+            KeyResolution::Outlived(decision) => {
+                (&Attempt::Only, RequestStep::decided(transaction, decision))
+            }
+            KeyResolution::Decided(decision) => (
+                &binding.attempt,
+                RequestStep::decided(binding.transaction, decision),
+            ),
             KeyResolution::Adopt(_) => unreachable!("no interactive transaction has a key"),
             KeyResolution::Run => {
                 let request = keyed.request.under(binding.transaction);
-                self.join_or_start(node_index, &request, freshness)
+                (
+                    &binding.attempt,
+                    self.join_or_start(node_index, &request, freshness)?,
+                )
             }
-        }
+        };
+        Ok(RequestStep::Bound(attempt.clone(), Box::new(step)))
     }
 
     /// Answers from the table, joins the active transaction, or starts one.

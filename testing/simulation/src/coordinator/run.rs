@@ -46,7 +46,7 @@ impl World {
         let driver = &mut self.coordinators[node_index].driver;
         driver.run_count += 1;
         let number = driver.run_count;
-        let decided = |decision| CoordinatorReply::Decided(id, decision);
+        let decided = |decision| CoordinatorReply::decided(id, decision);
         let run = Run {
             number,
             deadline: self.now + voting,
@@ -126,7 +126,7 @@ impl World {
             let recorded = record.clone().map(|record| recorded_answer(id, record, hash));
             let answer = match (&answer, recorded) {
                 (Some(answer), _) if hash == ours || hash == RequestHash::NONE => answer.clone(),
-                (_, Some(Ok(decision))) => CoordinatorReply::Decided(id, decision),
+                (_, Some(Ok(decision))) => CoordinatorReply::decided(id, decision),
                 (_, Some(Err(refusal))) => CoordinatorReply::Refused(refusal.into()),
                 (_, None) => CoordinatorReply::Refused(RefusalReason::Unknown),
             };
@@ -193,7 +193,7 @@ impl World {
                     self.propose(node_index, Some(Command::Decide(proposal)), then);
                 }
                 TransactionEffect::Answer(decision) => {
-                    self.answer_run(node_index, id, Some(CoordinatorReply::Decided(id, decision)));
+                    self.answer_run(node_index, id, Some(CoordinatorReply::decided(id, decision)));
                 }
                 TransactionEffect::AnswerMismatch { .. } => {
                     let refused = CoordinatorReply::Refused(RefusalReason::Mismatch);

@@ -46,10 +46,13 @@ impl fmt::Display for CommandLine<'_> {
                 f.write_str("Forget")?;
                 transactions.iter().try_for_each(|id| write!(f, " t{}", t(id)))
             }
-            Some(Command::Bind { key, binding, .. }) => {
+            Some(Command::Bind { key, binding, after }) => {
                 write!(f, "Bind {key}")?;
                 binding.owner.iter().try_for_each(|owner| write!(f, "/{owner}"))?;
-                write!(f, " t{}", t(&binding.transaction))
+                write!(f, " t{}", t(&binding.transaction))?;
+                after
+                    .iter()
+                    .try_for_each(|after| write!(f, " after t{}", t(after)))
             }
             Some(Command::Release { keys }) => {
                 f.write_str("Release")?;

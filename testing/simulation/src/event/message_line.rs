@@ -26,10 +26,14 @@ impl fmt::Display for MessageLine<'_> {
                     transaction,
                     request,
                     key,
+                    after,
                 } => {
                     write!(f, "Submit {}", r(transaction, &request.hash()))?;
                     if let Some(key) = key {
                         write!(f, " key k{key}")?;
+                    }
+                    if let Some(after) = after {
+                        write!(f, " after t{}", names.number(*after))?;
                     }
                     request.branches().iter().try_for_each(|(member, operation)| {
                         write!(f, " {member}={}", String::from_utf8_lossy(operation.as_bytes()))
@@ -57,8 +61,11 @@ impl fmt::Display for MessageLine<'_> {
                 }
             },
             Message::Answered { answer, .. } => match answer {
-                CoordinatorReply::Decided(transaction, decision) => {
-                    write!(f, "Outcome t{} {decision}", names.number(*transaction))
+                CoordinatorReply::Decided(transaction, decision, answer) => {
+                    write!(f, "Outcome t{} {decision}", names.number(*transaction))?;
+                    answer.results.iter().try_for_each(|(member, result)| {
+                        write!(f, " {member}={}", String::from_utf8_lossy(result.as_bytes()))
+                    })
                 }
                 CoordinatorReply::Begun(at) => write!(f, "Begun {at}"),
                 CoordinatorReply::Undecided => f.write_str("Undecided"),

@@ -20,7 +20,8 @@ impl Invariant for Promise {
     const NAME: &'static str = "R3 a Yes is a promise";
 
     fn observe(&mut self, history: &History, event: &Event<'_>, _: Time) -> Verdict {
-        if let Some((at, transaction, hash, Reply::Voted(Vote::Yes, _))) = event.sent_reply()
+        if let Some((at, transaction, hash, Reply::Voted(Vote::Yes | Vote::YesWith(_), _))) =
+            event.sent_reply()
             && !history.has_promised(at, transaction, hash)
         {
             return Err("Yes sent without a durable Prepared record that names all members".to_owned());

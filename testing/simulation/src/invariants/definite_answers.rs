@@ -142,6 +142,7 @@ impl DefiniteAnswers {
                 transaction,
                 request,
                 key,
+                ..
             } => (*transaction, request.hash(), key.map(Key::owned)),
             CoordinatorRequest::Commit { transaction, members } => {
                 (*transaction, RequestHash::of_members(members), None)
@@ -272,11 +273,13 @@ impl DefiniteAnswers {
             None => decided.record.decision.is_commit(),
         });
         match (conclusion, commits) {
-            (Conclusion::Committed, Some(true)) | (Conclusion::Aborted, Some(false)) => Ok(()),
-            (Conclusion::Committed | Conclusion::Aborted, None) => {
+            (Conclusion::Committed, Some(true)) | (Conclusion::Aborted | Conclusion::Failed, Some(false)) => {
+                Ok(())
+            }
+            (Conclusion::Committed | Conclusion::Aborted | Conclusion::Failed, None) => {
                 Err("outcome reported without a recorded decision".to_owned())
             }
-            (Conclusion::Committed | Conclusion::Aborted, Some(_)) => {
+            (Conclusion::Committed | Conclusion::Aborted | Conclusion::Failed, Some(_)) => {
                 Err("reported outcome contradicts the recorded decision".to_owned())
             }
             (Conclusion::Refused(RefusalReason::Mismatch), Some(true)) => {

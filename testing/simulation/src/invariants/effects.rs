@@ -64,7 +64,7 @@ impl ExactlyOnce {
     ) -> Verdict {
         let decided_abort = history.commits(asked.1, asked.2) == Some(false) || history.is_closed(asked.1);
         match (self.votes.insert(asked, vote.clone()), vote) {
-            (Some(Vote::Yes), Vote::No { .. } | Vote::ReadOnly) if !decided_abort => {
+            (Some(Vote::Yes | Vote::YesWith(_)), Vote::No { .. } | Vote::ReadOnly) if !decided_abort => {
                 Err("member retracted its Yes without an Abort decision".to_owned())
             }
             _ => Ok(()),

@@ -10,7 +10,7 @@ use unanimo_core::{
 };
 
 use crate::counters::Sometimes;
-use crate::event::Event;
+use crate::event::{Conclusion, Event};
 use crate::message::{CoordinatorReply, InquiryAnswer, Message, RefusalReason, Reply};
 use crate::node::Node;
 use crate::schedule::Time;
@@ -69,7 +69,9 @@ impl History {
     }
 
     pub(crate) fn add(&mut self, event: &Event<'_>, now: Time) {
-        if let Some((at, transaction, request_hash, Reply::Voted(Vote::Yes, _))) = event.sent_reply() {
+        if let Some((at, transaction, request_hash, Reply::Voted(Vote::Yes | Vote::YesWith(_), _))) =
+            event.sent_reply()
+        {
             self.voted_yes.insert((at, transaction, request_hash));
         }
         match event {
@@ -188,7 +190,9 @@ impl History {
     pub(crate) fn coverage_of(&self, event: &Event<'_>) -> Option<Sometimes> {
         if let Some((at, transaction, request_hash, reply)) = event.sent_reply() {
             return match reply {
-                Reply::Voted(Vote::Yes, _) if self.voted_yes.contains(&(at, transaction, request_hash)) => {
+                Reply::Voted(Vote::Yes | Vote::YesWith(_), _)
+                    if self.voted_yes.contains(&(at, transaction, request_hash)) =>
+                {
                     Some(Sometimes::RepeatedPrepareAnsweredYes)
                 }
                 Reply::Refused {
@@ -277,6 +281,21 @@ impl History {
                 0 => Sometimes::UnforcedRecordSurvived,
                 _ => Sometimes::PartOfTheTailSurvived,
             }),
+            Event::Concluded {
+                conclusion: Conclusion::Failed,
+                ..
+            } => Some(Sometimes::KeyLeftOpen),
+            Event::Applied {
+                entry,
+                first: true,
+                applied: Some(CommandResult::Bound(bound)),
+                ..
+            } => match &entry.command {
+                Some(Command::Bind { binding, after, .. }) => (after.is_some()
+                    && binding.transaction == bound.transaction)
+                    .then_some(Sometimes::KeyPassed),
+                _ => None,
+            },
             Event::WorkDone { repeated: true, .. } => Some(Sometimes::CommitRepeatedAfterItsEffect),
             Event::Registered { at, .. } if self.copies.contains(&Node::Participant(*at)) => {
                 Some(Sometimes::OldCopyAccepted)

@@ -1,4 +1,4 @@
-//! Invariants of retries and refusals: an idempotency key names one transaction (R12), and a registered
+//! Invariants of retries and refusals: an idempotency key has one final answer (R12), and a registered
 //! participant is never called unknown (R13). `definite_answers` checks that all other answers are true.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,8 +11,8 @@ use crate::event::{Conclusion, Event};
 use crate::message::{CoordinatorReply, Message, RefusalReason};
 use crate::schedule::Time;
 
-/// R12: a key stays bound to one transaction until that transaction is closed. Until then, no retry of its
-/// request gets a mismatch.
+/// R12: the final answer of a key stays the same until its transaction is closed. Until then, no retry of its
+/// request gets a mismatch, and no caller hears that nothing has committed.
 #[derive(Debug, Default)]
 pub(super) struct IdempotentInitiators {
     /// The last reported outcome of each key, by [`Key::owned`](crate::idempotency_key::Key::owned).
@@ -58,6 +58,12 @@ impl Invariant for IdempotentInitiators {
                     _ => Ok(()),
                 }
             }
+            Conclusion::Failed => match self.reported.get(&key.owned()) {
+                Some(before) if before.at < *since && !history.is_closed(before.transaction) => {
+                    Err("a key with a final answer was reported as open".to_owned())
+                }
+                _ => Ok(()),
+            },
             Conclusion::Refused(RefusalReason::Mismatch) => match self.reported.get(&key.owned()) {
                 Some(before)
                     if before.request_hash == *request_hash

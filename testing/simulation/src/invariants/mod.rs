@@ -14,17 +14,20 @@
 //! | R9, atomicity, conservation of money | `effects.rs` |
 //! | R10, R14, false alarms, progress | `processes.rs` |
 //! | R11 | `cluster/identity.rs` |
-//! | R12, R13 | `initiators.rs`, `definite_answers.rs` |
+//! | R12, R13 | `initiators.rs`, `attempts.rs`, `definite_answers.rs` |
+//! | results and typed refusals | `outputs.rs` |
 //! | the guarantees of Raft | `cluster/log.rs` |
 //!
 //! An invariant that cannot fail proves nothing, so `tests.rs` shows each of them a violation.
 
+mod attempts;
 mod branches;
 mod cluster;
 mod definite_answers;
 mod effects;
 mod history;
 mod initiators;
+mod outputs;
 mod processes;
 
 use crate::event::Event;
@@ -92,6 +95,8 @@ invariants! {
     fail_stop: processes::FailStop,
     identity: cluster::identity::Identity,
     idempotent: initiators::IdempotentInitiators,
+    attempts: attempts::Attempts,
+    outputs: outputs::Outputs,
     definite: definite_answers::DefiniteAnswers,
     registered: initiators::RegisteredMembers,
     bounded: processes::Bounds,

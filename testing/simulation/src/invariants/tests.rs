@@ -18,6 +18,7 @@ use crate::log_message::Entry;
 use crate::message::{CoordinatorReply, CoordinatorRequest, InquiryAnswer, Message, Reply};
 use crate::node::{Node, participant_id};
 
+mod answers;
 mod deadlines;
 
 const C1: Node = Node::Coordinator(0);
@@ -208,7 +209,11 @@ impl Feed {
             since: 2_000_000,
             transaction: t(id),
             request_hash: Some(HASH),
-            key: key.map(|caller| Key { number: 1, caller }),
+            key: key.map(|caller| Key {
+                number: 1,
+                caller,
+                has_attempts: true,
+            }),
             conclusion,
         })
     }
@@ -304,7 +309,7 @@ fn write_ahead_decision() {
     assert_eq!(feed.see(&sent(&abort_sent)), rule);
     let answer = Message::Answered {
         call: 1,
-        answer: CoordinatorReply::Decided(t(5), abort()),
+        answer: CoordinatorReply::decided(t(5), abort()),
     };
     assert_eq!(feed.see(&sent(&answer)), rule);
     let answers = vec![(t(5), HASH, InquiryAnswer::Decided(abort()))];

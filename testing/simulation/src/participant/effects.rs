@@ -1,7 +1,7 @@
 //! Executes the effects of a branch in order. The participant may crash after each.
 
 use unanimo_core::participant::{commit_witness, vote_witness};
-use unanimo_core::{BranchEffect, BranchEffects, BranchInput, Position, Resolution, TransactionId};
+use unanimo_core::{BranchEffect, BranchEffects, BranchInput, Output, Position, Resolution, TransactionId};
 
 use crate::counters::Sometimes;
 use crate::event::{Event, ResourceCall};
@@ -140,7 +140,7 @@ impl World {
         let bank = &mut self.participants[node_index].disks.used.bank;
         let before = bank.books.balance;
         let mut repeated = false;
-        let input = match work {
+        let mut input = match work {
             BranchEffect::Prepare(operation)
             | BranchEffect::Join(operation)
             | BranchEffect::Extend { operation, .. } => {
@@ -159,6 +159,12 @@ impl World {
             }
         };
         let balance = bank.books.balance;
+        // The time makes the result of each run differ. Debits have none, so that a plain Yes occurs, too.
+        if let BranchInput::Resolved(Resolution::Yes { redo, result }) = &mut input
+            && !redo.starts_with(b"-")
+        {
+            *result = Some(Output::new(self.now.to_string()));
+        }
         self.observer.record_event(&Event::WorkDone {
             at: node_index as u8,
             transaction,

@@ -136,12 +136,20 @@ fn draw_transaction(
     // During the migration to TLS only some processes of a client have certificates.
     let mut caller_rng = Rng::of(seed, "caller", u64::from(number));
     let certified_permille = *caller_rng.pick(&[0, 500, 1_000]);
+    // Likewise, only some processes may ask for further attempts.
+    let mut attempts_rng = Rng::of(seed, "attempts", u64::from(number));
+    let attempts_permille = *attempts_rng.pick(&[0, 600, 1_000, 1_000]);
     let mut submit = |moves: Vec<(u8, Move)>| {
         let caller = match caller_rng.permille(certified_permille) {
             true => KeyUser::Client,
             false => KeyUser::PlainText,
         };
-        let key = key.map(|number| Key { number, caller });
+        let has_attempts = attempts_rng.permille(attempts_permille);
+        let key = key.map(|number| Key {
+            number,
+            caller,
+            has_attempts,
+        });
         RequestKind::Submit { moves, key }
     };
     add(rng, at_ms, number, submit(moves.clone()));
@@ -177,6 +185,7 @@ fn draw_transaction(
         let key = Some(Key {
             number: key,
             caller: KeyUser::Other,
+            has_attempts: rng.permille(attempts_permille),
         });
         for _ in 0..2 {
             let kind = RequestKind::Submit {
@@ -197,6 +206,7 @@ fn draw_transaction(
         let taken = Some(Key {
             number: u64::from(number) + 20_000,
             caller: KeyUser::PlainText,
+            has_attempts: false,
         });
         let others = draw_moves(knobs.participants, rng);
         let kind = |moves, key| RequestKind::Submit { moves, key };

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use unanimo_core::attempt::Attempt;
 use unanimo_core::coordinator::{ClusterClock, ReplicationLag};
 use unanimo_core::{RequestHash, Transaction, TransactionEffect, TransactionId, TransactionPhase};
 
@@ -104,6 +105,8 @@ pub(crate) struct Caller {
     pub(crate) sender: Sender,
     pub(crate) call: u64,
     pub(crate) request: CoordinatorRequest,
+    /// The kind of the transaction that its key is bound to, once the node knows it.
+    pub(crate) bound: Attempt,
 }
 
 /// The continuation of a proposal or a read barrier.

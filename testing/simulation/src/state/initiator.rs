@@ -42,6 +42,8 @@ pub(crate) struct Initiator {
     pub(crate) reach: Reach,
     pub(crate) id: Option<TransactionId>,
     pub(crate) request: Option<Rc<Request>>,
+    /// The attempt that its request follows, and how many requests of the call have preceded it.
+    pub(crate) after: Option<(TransactionId, u8)>,
     /// The participants that hold its operations, with their generations.
     pub(crate) joined: BTreeMap<u8, Generation>,
     pub(crate) conclusion: Option<Conclusion>,
@@ -60,6 +62,7 @@ impl Initiator {
             reach: Reach::Unsent,
             id: None,
             request: None,
+            after: None,
             joined: BTreeMap::new(),
             conclusion: None,
         }

@@ -83,7 +83,7 @@ fn check_message(history: &History, message: &Message) -> Verdict {
             check_outcome(history, *transaction, *request_hash, commit)
         }
         Message::Answered {
-            answer: CoordinatorReply::Decided(transaction, decision),
+            answer: CoordinatorReply::Decided(transaction, decision, _),
             ..
         } => match history.decided.get(transaction) {
             None => Err("outcome sent before the decision was recorded".to_owned()),
@@ -206,7 +206,7 @@ impl Invariant for PresumedAbort {
                         InquiryAnswer::Undecided | InquiryAnswer::Refused(_) => Ok(()),
                     })
             }
-            CoordinatorReply::Decided(transaction, _) => recorded(transaction),
+            CoordinatorReply::Decided(transaction, ..) => recorded(transaction),
             _ => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use unanimo_core::table::{Command, CommandResult};
-use unanimo_core::{BranchInput, Generation, Record, RequestHash, TransactionId, Vote};
+use unanimo_core::{BranchInput, Generation, Record, RequestHash, TransactionId};
 
 use crate::event::Event;
 use crate::invariants::{History, Verdict};
@@ -123,7 +123,7 @@ impl MissingVotes {
         let member = self.member(at);
         let refused = match reply {
             Reply::Voted(vote, _) => {
-                if *vote == Vote::Yes && history.has_promised(at, transaction, request_hash) {
+                if vote.is_yes() && history.has_promised(at, transaction, request_hash) {
                     member.promised.insert((transaction, request_hash));
                 }
                 None
