@@ -132,7 +132,7 @@ pub use values::hash::RequestHash;
 pub use values::id::{
     ClientId, ClusterId, Generation, HoldId, IdError, OperatorId, ParticipantId, Position, TransactionId,
 };
-pub use values::key::{IdempotencyKey, KeyError};
+pub use values::key::{IdempotencyKey, KeyError, key_in_header};
 pub use values::members::Members;
 pub use values::output::{Output, Results};
 pub use values::receipt::{CallNumber, CallNumberError, OperationId, Receipt, Receipts};

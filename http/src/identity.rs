@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
-use unanimo_core::IdempotencyKey;
+use unanimo_core::{IdempotencyKey, key_in_header};
 use uuid::Uuid;
 
 use crate::cipher::Cipher;
@@ -78,38 +78,16 @@ impl Identity {
     }
 }
 
-/// Reads the key. The IETF's draft puts it in quotes, and most clients send it without; both forms give the
-/// same key.
+/// Reads the key, which a request has at most once.
 fn read_key(headers: &HeaderMap) -> Result<Option<String>, Refusal> {
     let mut values = headers.get_all(HEADER).iter();
     let Some(value) = values.next() else {
         return Ok(None);
     };
     let text = value.to_str().ok().filter(|_| values.next().is_none());
-    let key = match text.ok_or(Refusal::Malformed)?.trim_matches(' ') {
-        quoted if quoted.starts_with('"') => read_string(quoted),
-        bare => Some(bare.to_owned()).filter(|key| !key.contains('\t')),
-    };
+    let key = key_in_header(text.ok_or(Refusal::Malformed)?);
     let key = key.filter(|key| (1..=MAX_KEY).contains(&key.len()));
     key.map(Some).ok_or(Refusal::Malformed)
-}
-
-/// Parses a Structured Field string (RFC 9651, section 4.2.5) that has no parameters.
-fn read_string(value: &str) -> Option<String> {
-    let quoted = value.trim_matches(' ').strip_prefix('"')?.strip_suffix('"')?;
-    let mut text = String::with_capacity(quoted.len());
-    let mut characters = quoted.chars();
-    while let Some(character) = characters.next() {
-        text.push(match character {
-            '\\' => characters
-                .next()
-                .filter(|escaped| ['"', '\\'].contains(escaped))?,
-            '"' => return None,
-            ' '..='~' => character,
-            _ => return None,
-        });
-    }
-    Some(text)
 }
 
 /// Hashes each part together with its length, so that the boundaries between parts are unambiguous.
@@ -176,26 +154,6 @@ mod tests {
     use http::Request;
 
     use super::*;
-
-    #[test]
-    fn keys_are_strings_of_structured_fields() {
-        for (value, key) in [
-            ("\"4711\"", Some("4711")),
-            ("  \"a b\" ", Some("a b")),
-            (r#""say \"no\" \\""#, Some(r#"say "no" \"#)),
-            ("4711", None),
-            ("\"", None),
-            ("\"4711", None),
-            ("\"47\"11\"", None),
-            (r#""4711\""#, None),
-            (r#""\n""#, None),
-            ("\"a\tb\"", None),
-            ("\"4711\"; a=1", None),
-            ("\"1\", \"2\"", None),
-        ] {
-            assert_eq!(read_string(value).as_deref(), key, "{value}");
-        }
-    }
 
     fn identity(caller: &'static str, method: &str, uri: &str, key: &str, content: &str) -> Identity {
         let request = Request::builder().method(method).uri(uri).header(HEADER, key);

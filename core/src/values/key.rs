@@ -65,9 +65,57 @@ impl FromStr for IdempotencyKey {
     }
 }
 
+/// The key in the value of an `Idempotency-Key` header. The IETF's draft puts it in quotes, and most clients
+/// send it without; both forms give the same key. None if the value is malformed.
+#[doc(hidden)]
+pub fn key_in_header(value: &str) -> Option<String> {
+    match value.trim_matches(' ') {
+        quoted if quoted.starts_with('"') => read_string(quoted),
+        bare => Some(bare.to_owned()).filter(|key| !key.contains('\t')),
+    }
+}
+
+/// Parses a Structured Field string (RFC 9651, section 4.2.5) that has no parameters.
+fn read_string(value: &str) -> Option<String> {
+    let quoted = value.strip_prefix('"')?.strip_suffix('"')?;
+    let mut text = String::with_capacity(quoted.len());
+    let mut characters = quoted.chars();
+    while let Some(character) = characters.next() {
+        text.push(match character {
+            '\\' => characters
+                .next()
+                .filter(|escaped| ['"', '\\'].contains(escaped))?,
+            '"' => return None,
+            ' '..='~' => character,
+            _ => return None,
+        });
+    }
+    Some(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_in_a_header_is_bare_or_a_string_of_structured_fields() {
+        for (value, key) in [
+            ("\"4711\"", Some("4711")),
+            ("  \"a b\" ", Some("a b")),
+            (r#""say \"no\" \\""#, Some(r#"say "no" \"#)),
+            ("4711", Some("4711")),
+            ("\"", None),
+            ("\"4711", None),
+            ("\"47\"11\"", None),
+            (r#""4711\""#, None),
+            (r#""\n""#, None),
+            ("\"a\tb\"", None),
+            ("\"4711\"; a=1", None),
+            ("\"1\", \"2\"", None),
+        ] {
+            assert_eq!(key_in_header(value).as_deref(), key, "{value}");
+        }
+    }
 
     #[test]
     fn keys_have_a_length_limit_and_are_printable() {
