@@ -90,6 +90,19 @@ impl Keepalive {
 
     /// A server with these settings, and bounds for streams and for unfinished requests (R14).
     pub fn server(&self) -> Server<Layers> {
+        self.server_with(ArrivalLayer::default())
+    }
+
+    /// As [`server`](Self::server), for a node, which also serves HTTP and JSON below `/v1/`.
+    ///
+    /// HTTP/1.1 has no pings. Its connection closes when the head of the next request is not complete within
+    /// hyper's 30 seconds, which also ends an idle connection.
+    pub fn node_server(&self) -> Server<Layers> {
+        self.server_with(ArrivalLayer::default().with_json())
+            .accept_http1(true)
+    }
+
+    fn server_with(&self, arrival: ArrivalLayer) -> Server<Layers> {
         let interval = (!mutants::is_on(Mutant::F2)).then_some(self.interval);
         Server::builder()
             .tcp_nodelay(true)
@@ -99,7 +112,7 @@ impl Keepalive {
             .http2_max_local_error_reset_streams(Some(MAX_RESETS_PER_CONNECTION))
             .layer(DeadlineLayer)
             .layer(PeerLayer)
-            .layer(ArrivalLayer::default())
+            .layer(arrival)
     }
 }
 

@@ -39,6 +39,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Path prefixes of the services whose requests are limited. Other paths may belong to the application that
 /// embeds a participant.
 const OWN: &str = "/unanimo.v1.";
+/// Path prefix of a node's HTTP and JSON interface.
+const JSON: &str = "/v1/";
 const PUBLIC: [&str; 2] = ["/grpc.health.v1.", "/grpc.reflection."];
 /// Path suffixes of the methods with a stream of requests.
 const STREAMS: [&str; 2] = ["/Exchange", "/ServerReflectionInfo"];
@@ -48,6 +50,7 @@ const STREAMS: [&str; 2] = ["/Exchange", "/ServerReflectionInfo"];
 pub struct ArrivalLayer {
     own: Arc<Budget>,
     public: Arc<Budget>,
+    serves_json: bool,
 }
 
 impl Default for ArrivalLayer {
@@ -55,14 +58,28 @@ impl Default for ArrivalLayer {
         Self {
             own: Budget::new(MAX_UNFINISHED_BYTES),
             public: Budget::new(MAX_UNFINISHED_PUBLIC_BYTES),
+            serves_json: false,
         }
     }
 }
 
 impl ArrivalLayer {
+    /// Also limits the requests of a node's HTTP and JSON interface. At a participant their paths belong to the
+    /// application.
+    pub(crate) fn with_json(self) -> Self {
+        Self {
+            serves_json: true,
+            ..self
+        }
+    }
+
+    fn is_json(&self, path: &str) -> bool {
+        self.serves_json && path.starts_with(JSON)
+    }
+
     /// The budget for requests to this path. None if they are not limited.
     fn budget(&self, path: &str) -> Option<&Arc<Budget>> {
-        if path.starts_with(OWN) {
+        if path.starts_with(OWN) || self.is_json(path) {
             Some(&self.own)
         } else {
             let is_public = PUBLIC.iter().any(|service| path.starts_with(service));
@@ -101,9 +118,16 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for ArrivalService<S> {
         let Some(budget) = self.limits.budget(path).cloned() else {
             return self.inner.call(request);
         };
-        let is_stream = STREAMS.iter().any(|method| path.ends_with(method));
+        let is_json = self.limits.is_json(path);
+        let is_stream = !is_json && STREAMS.iter().any(|method| path.ends_with(method));
         let peer = Peer::of(request.extensions()).cloned();
-        let request = request.map(|body| Body::new(ArrivingBody::new(body, is_stream, budget, peer)));
+        let request = request.map(|body| {
+            let mut body = ArrivingBody::new(body, is_stream, budget, peer);
+            if is_json {
+                body.message = UnfinishedMessage::unframed();
+            }
+            Body::new(body)
+        });
         self.inner.call(request)
     }
 }
@@ -423,6 +447,7 @@ mod tests {
         let layer = ArrivalLayer {
             own: Budget::new(3),
             public: Budget::new(3),
+            serves_json: false,
         };
         let read = |request: Request<Body>| ready(Ok::<_, Infallible>(request.into_body()));
         let mut service = layer.layer(tower::service_fn(read));
@@ -444,6 +469,29 @@ mod tests {
             let refused = error(&mut body).await.map(|error| error.code());
             assert_eq!(refused, code, "{path}");
             unfinished.push(body);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn json_counts_whole_and_only_at_a_node() {
+        let layer = ArrivalLayer {
+            own: Budget::new(FIRST),
+            ..ArrivalLayer::default()
+        };
+        let read = |request: Request<Body>| ready(Ok::<_, Infallible>(request.into_body()));
+        for (layer, sent, code) in [
+            (layer.clone(), MESSAGES, None),
+            (
+                layer.clone().with_json(),
+                &MESSAGES[..FIRST],
+                Some(Code::DeadlineExceeded),
+            ),
+            (layer.with_json(), MESSAGES, Some(Code::ResourceExhausted)),
+        ] {
+            let request = Request::post("/v1/transactions").body(slow(&[sent], Duration::ZERO));
+            let mut service = layer.layer(tower::service_fn(read));
+            let mut body = service.call(request.unwrap()).await.unwrap();
+            assert_eq!(error(&mut body).await.map(|error| error.code()), code);
         }
     }
 

@@ -1,4 +1,5 @@
-//! An accepted connection, with a deadline for the handshake and the HTTP/2 preface.
+//! An accepted connection, with deadlines for the handshake, the HTTP/2 preface and blocked writes. With
+//! HTTP/1.1 the first bytes of the first request stand for the preface.
 
 use std::io;
 use std::pin::Pin;
@@ -18,6 +19,9 @@ pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const PREFACE_BYTES: usize = PREFACE.len();
 /// Deadline for the TLS handshake and the preface. Clients begin as soon as they are connected.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a peer may read nothing while the server waits to write. HTTP/1.1 has no pings that would end such
+/// a connection.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An accepted connection. Reading fails if the HTTP/2 preface is late: keep-alive starts only after the
 /// preface, so a silent connection would otherwise never be closed.
@@ -28,6 +32,8 @@ pub struct Connection<IO = TcpStream> {
     preface: Option<Preface>,
     /// Deadline of a short-lived connection, on which every call is refused.
     end: Option<Pin<Box<Sleep>>>,
+    /// Set while writes are blocked.
+    write_deadline: Option<Pin<Box<Sleep>>>,
     /// Counts towards the connection limits.
     slot: ConnectionSlot,
 }
@@ -48,6 +54,7 @@ impl<IO> Connection<IO> {
             io,
             preface: Some(preface),
             end: None,
+            write_deadline: None,
             slot,
         }
     }
@@ -79,6 +86,23 @@ impl<IO> Connection<IO> {
         Ok(())
     }
 
+    /// Passes on the result of a write, or fails once writes have been blocked for [`WRITE_TIMEOUT`].
+    fn check_written<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if written.is_ready() {
+            self.write_deadline = None;
+            return written;
+        }
+        let deadline = self
+            .write_deadline
+            .get_or_insert_with(|| Box::pin(sleep(WRITE_TIMEOUT)));
+        let overdue = deadline.as_mut().poll(context);
+        overdue.map(|()| Err(timeout_error("the peer reads nothing")))
+    }
+
     pub(super) fn io(&self) -> &IO {
         &self.io
     }
@@ -93,6 +117,7 @@ impl<IO> Connection<IO> {
             io,
             mut preface,
             end,
+            write_deadline,
             slot,
         } = self;
         let upgraded = upgrade(io);
@@ -108,6 +133,7 @@ impl<IO> Connection<IO> {
             io,
             preface,
             end,
+            write_deadline,
             slot,
         })
     }
@@ -166,17 +192,23 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Connection<IO> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.check_end(context)?;
-        Pin::new(&mut self.io).poll_write(context, bytes)
+        let written = Pin::new(&mut self.io).poll_write(context, bytes);
+        self.check_written(context, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_end(context)?;
-        Pin::new(&mut self.io).poll_flush(context)
+        match Pin::new(&mut self.io).poll_flush(context) {
+            Poll::Pending => self.check_written(context, Poll::Pending),
+            // No sign of progress, because TCP flushes at once even while its writes are blocked.
+            flushed @ Poll::Ready(_) => flushed,
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_end(context)?;
-        Pin::new(&mut self.io).poll_shutdown(context)
+        let written = Pin::new(&mut self.io).poll_shutdown(context);
+        self.check_written(context, written)
     }
 
     fn poll_write_vectored(
@@ -185,7 +217,8 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Connection<IO> {
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.check_end(context)?;
-        Pin::new(&mut self.io).poll_write_vectored(context, buffers)
+        let written = Pin::new(&mut self.io).poll_write_vectored(context, buffers);
+        self.check_written(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -284,6 +317,22 @@ mod tests {
         let (_client, connection) = connected();
         let mut connection = connection.short_lived();
         let sent = timeout(PREFACE_TIMEOUT * 2, connection.write_all(&[0; 4096])).await;
+        let error = sent.expect("the write should fail at the deadline").unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_fails_only_if_the_client_stops_reading() {
+        let (mut client, mut connection) = connected();
+        let read_slowly = async {
+            for _ in 0..3 {
+                sleep(WRITE_TIMEOUT * 3 / 4).await;
+                client.read_exact(&mut [0; 1024]).await.unwrap();
+            }
+        };
+        let (sent, ()) = tokio::join!(connection.write_all(&[0; 4096]), read_slowly);
+        sent.unwrap();
+        let sent = timeout(WRITE_TIMEOUT * 2, connection.write_all(b"x")).await;
         let error = sent.expect("the write should fail at the deadline").unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }

@@ -14,6 +14,15 @@ pub(super) struct UnfinishedMessage {
 }
 
 impl UnfinishedMessage {
+    /// A message without a prefix, such as JSON, which ends only with its body.
+    pub(super) fn unframed() -> Self {
+        Self {
+            prefixed: PREFIX_BYTES,
+            missing: usize::MAX,
+            ..Self::default()
+        }
+    }
+
     /// Counts received data. Returns whether a message has ended in it.
     pub(super) fn receive(&mut self, mut data: &[u8]) -> bool {
         let mut has_ended = false;

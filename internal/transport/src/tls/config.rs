@@ -19,6 +19,8 @@ use crate::certificate::{Certificate, RoleTable};
 
 /// HTTP/2, the only protocol of gRPC.
 const ALPN: &[u8] = b"h2";
+/// Servers also accept HTTP/1.1, because many HTTP libraries speak nothing else.
+const ALPN_HTTP1: &[u8] = b"http/1.1";
 /// A renewal is due at most this long before the certificate expires.
 const MAX_RENEWAL_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -213,7 +215,7 @@ fn server(
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::clone(verifier) as _)
         .with_single_cert(chain, key)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.alpn_protocols = vec![ALPN.to_vec(), ALPN_HTTP1.to_vec()];
     // Without tickets no session is resumed.
     config.send_tls13_tickets = 0;
     Ok(config)
