@@ -15,7 +15,7 @@ use crate::{ErrorReason, refusal};
 
 /// Header in which a coordinator sends its cluster's identity to a participant or another node, and an
 /// initiator sends the identity that it expects.
-const CLUSTER: &str = "unanimo-cluster-identity";
+pub const CLUSTER: &str = "unanimo-cluster-identity";
 /// Header in which a participant sends the identity of the cluster in which it prepared its branches.
 const MEMBER_OF: &str = "unanimo-member-of";
 

@@ -80,5 +80,8 @@ pub mod internal {
     tonic::include_proto!("unanimo.internal.v1");
 }
 
+/// The description of the nodes' HTTP and JSON interface, in OpenAPI 3.1.
+pub const OPENAPI: &str = include_str!("../unanimo/v1/openapi.yaml");
+
 /// The encoded descriptors of every `.proto` file, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/unanimo.descriptors.bin"));

@@ -1,4 +1,4 @@
-//! The gRPC services of a node, and the server that they run on.
+//! The services of a node, and the server that they run on.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -26,8 +26,8 @@ use crate::process::DiskSpaceReader;
 use crate::raft::{RaftService, Replica};
 use crate::readiness::Readiness;
 use crate::service::{
-    AccessLayer, AdminService, AuditedAdmin, CoordinatorService, Forwarder, HealthService, IdentityCheck,
-    StatusReporter,
+    AccessLayer, AdminService, AuditedAdmin, CoordinatorService, Forwarder, Gateway, HealthService,
+    IdentityCheck, StatusReporter,
 };
 
 type ServeFuture = BoxFuture<'static, Result<(), tonic::transport::Error>>;
@@ -45,7 +45,7 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     fn serve(self: Box<Self>, routes: Routes, stop: CancellationToken) -> ServeFuture {
-        let server = Keepalive::default().server().add_routes(routes);
+        let server = Keepalive::default().node_server().add_routes(routes);
         Box::pin(server.serve_with_incoming_shutdown(*self, stop.cancelled_owned()))
     }
 }
@@ -74,6 +74,14 @@ impl Services<'_> {
             self.parts.ids.clone(),
             self.stopping.clone(),
         )?;
+        let access = AccessLayer::new(self.config, driver.clone());
+        let gateway = Gateway::new(
+            self.config,
+            coordinator.clone(),
+            driver.clone(),
+            access.clone(),
+            self.stopping.clone(),
+        );
         let status = StatusReporter::new(
             self.local,
             replica.clone(),
@@ -108,7 +116,7 @@ impl Services<'_> {
         for path in NodePage::PATHS {
             routes = routes.route_service(path, page.clone());
         }
-        let access = AccessLayer::new(self.config, driver.clone());
-        Ok(routes.layer(access).into())
+        // The gateway applies the access check itself, so that it can answer a refusal in JSON.
+        Ok(routes.layer(access).fallback_service(gateway).into())
     }
 }

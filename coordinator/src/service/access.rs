@@ -5,22 +5,27 @@
 //! not read the message.
 //!
 //! A follower adds the caller's principal to the calls that it forwards. Only nodes may name another caller.
+//!
+//! In plain text nothing identifies a caller, and a node on loopback trusts every program of its machine. A
+//! browser is such a program, and runs the scripts of any site. It speaks HTTP/1.1 there, so this layer
+//! refuses gRPC over HTTP/1.1, and requests for a host name that is not loopback (DNS rebinding).
 
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
 use futures::future::{Either, Ready, ready};
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::header::HOST;
+use http::uri::Authority;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor;
 use tonic::{Extensions, Status};
 use tower::{Layer, Service};
 use unanimo_core::access::{Call, Forbidden, Principal, Role, RoleKind};
 use unanimo_core::table::HolderId;
-use unanimo_core::{ClientId, ParticipantId};
+use unanimo_core::{Address, ClientId, ParticipantId};
 use unanimo_proto::identity::{Caller, check_identity, identity_from_metadata};
-use unanimo_proto::{forbidden, tls_required};
+use unanimo_proto::{forbidden, is_grpc, tls_required};
 use unanimo_transport::certificate::{HolderNames, RoleTable};
 use unanimo_transport::{Peer, PlainText};
 
@@ -42,25 +47,54 @@ const FORWARDED_SERVICE: &str = "/unanimo.v1.Coordinator/";
 #[derive(Clone)]
 pub(crate) struct AccessLayer {
     plain_text: PlainText,
+    /// Whether callers in plain text may reach this node from other machines, and so under any host name.
+    allows_any_host: bool,
     roles: Arc<RoleTable>,
     driver: Driver,
 }
 
 impl AccessLayer {
     pub(crate) fn new(config: &Config, driver: Driver) -> Self {
+        let listens_beyond_loopback = config.listen.parse::<Address>().is_ok_and(|at| !at.is_loopback());
         Self {
             plain_text: config.tls.plain_text(),
+            allows_any_host: config.allow_plain_text && listens_beyond_loopback,
             roles: Arc::new(config.roles.clone()),
             driver,
         }
     }
 
-    fn admit<Q>(&self, request: &mut Request<Q>) -> Result<(), Status> {
+    /// Admits a gRPC call, or a request for the page.
+    pub(super) fn admit<Q>(&self, request: &mut Request<Q>) -> Result<(), Status> {
+        let call = Call::of_path(request.uri().path());
+        self.admit_as(call, request)?;
+        let Some(call) = call.filter(|call| *call != Call::Page) else {
+            return Ok(());
+        };
+        let caller = principal(request.extensions());
+        let refusal = if is_http1(request) {
+            "only gRPC clients may make this call, and they use HTTP/2; nothing was started"
+        } else if caller.is_some() && !is_grpc(request.headers()) {
+            // Prevents cross-site request forgery: a browser presents an operator's certificate no matter which
+            // site makes the request, but lets a site set this content type only after a CORS preflight.
+            "only gRPC clients may make this call, and the content type is not application/grpc; nothing was started"
+        } else {
+            return Ok(());
+        };
+        metrics::count_forbidden(Some(call), caller.map(|caller| caller.role().kind()));
+        if caller.is_some() {
+            self.audit(call, caller, CommandFailure::Forbidden(refusal));
+        }
+        Err(forbidden(refusal))
+    }
+
+    /// Checks the caller of a request that makes this call, and leaves it in the request's [`Peer`]. `call` is
+    /// None for an unknown path.
+    pub(super) fn admit_as<Q>(&self, call: Option<Call>, request: &mut Request<Q>) -> Result<(), Status> {
         // Only connections of a simulated network have no peer.
         let Some(mut peer) = Peer::of(request.extensions()).cloned() else {
             return Ok(());
         };
-        let call = Call::of_path(request.uri().path());
         let caller_serial = request.headers_mut().remove(CALLER_SERIAL);
         let may_be_forwarded = request.uri().path().starts_with(FORWARDED_SERVICE);
         let mut principal = caller(&peer, may_be_forwarded, request.headers_mut())?;
@@ -99,10 +133,10 @@ impl AccessLayer {
             return Err(forbidden(refusal));
         }
         match (&principal, call) {
-            (Some(principal), Some(call)) => self.check(call, principal, request.headers())?,
+            (Some(principal), Some(call)) => self.check(call, principal)?,
             // An unknown method, which the router answers with `UNIMPLEMENTED`.
             (Some(_), None) => {}
-            (None, _) if self.plain_text == PlainText::Allowed => {}
+            (None, _) if self.plain_text == PlainText::Allowed => self.check_host(call, request)?,
             // Forwarded by a node that still accepts plain text, while the cluster migrates to TLS.
             (None, _) if peer.principal().is_some() => warn_of_plain_text_forwarding(&peer),
             (None, call) => {
@@ -122,19 +156,25 @@ impl AccessLayer {
     }
 
     /// Checks the role of a caller with a certificate.
-    fn check(&self, call: Call, principal: &Principal, headers: &HeaderMap) -> Result<(), Status> {
-        if let Err(error) = call.check(principal.role()) {
+    fn check(&self, call: Call, principal: &Principal) -> Result<(), Status> {
+        call.check(principal.role()).map_err(|error| {
             let refusal = error.to_string();
             self.audit(call, Some(principal), CommandFailure::Forbidden(&refusal));
-            return Err(refuse(error));
-        }
-        if call == Call::Page || is_grpc(headers) {
+            refuse(error)
+        })
+    }
+
+    /// Refuses a plain-text request for another host. A site can point its own name at loopback, and a browser
+    /// then lets the site read this node's answers.
+    fn check_host<Q>(&self, call: Option<Call>, request: &Request<Q>) -> Result<(), Status> {
+        if self.allows_any_host || !is_http1(request) || request.headers().get(HOST).is_none_or(is_loopback) {
             return Ok(());
         }
-        let refusal = "only gRPC clients may make this call, and the content type is not application/grpc; nothing was started";
-        metrics::count_forbidden(Some(call), Some(principal.role().kind()));
-        self.audit(call, Some(principal), CommandFailure::Forbidden(refusal));
-        Err(forbidden(refusal))
+        metrics::count_forbidden(call, None);
+        Err(forbidden(
+            "in plain text this node answers only for the hosts localhost, 127.0.0.1 and [::1], and the Host header names another; \
+             nothing was started",
+        ))
     }
 
     fn audit(&self, call: Call, caller: Option<&Principal>, refusal: CommandFailure<'_>) {
@@ -207,12 +247,16 @@ pub(super) fn is_node(extensions: &Extensions) -> bool {
     principal(extensions).is_some_and(|caller| caller.role().kind() == RoleKind::Node)
 }
 
-/// Whether a gRPC client has made the request. Prevents cross-site request forgery: a browser presents an
-/// operator's certificate no matter which site makes the request, but lets a site set the gRPC content type
-/// only if the server allows it in a CORS preflight.
-fn is_grpc(headers: &HeaderMap) -> bool {
-    let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    kind.is_some_and(|kind| kind.starts_with(b"application/grpc"))
+fn is_http1<Q>(request: &Request<Q>) -> bool {
+    request.version() < Version::HTTP_2
+}
+
+/// Whether a `Host` header, with or without a port, names loopback.
+fn is_loopback(host: &HeaderValue) -> bool {
+    Authority::try_from(host.as_bytes()).is_ok_and(|authority| {
+        let address = format!("{}:80", authority.host()).parse::<Address>();
+        address.is_ok_and(|address| address.is_loopback())
+    })
 }
 
 fn name(caller: Option<&Principal>) -> String {
@@ -308,7 +352,7 @@ where
             Err(refused) => {
                 let mut response: Response<A> = refused.into_http();
                 // Browsers do not read the gRPC status.
-                if Call::of_path(request.uri().path()) == Some(Call::Page) {
+                if is_http1(&request) || Call::of_path(request.uri().path()) == Some(Call::Page) {
                     *response.status_mut() = StatusCode::FORBIDDEN;
                 }
                 Either::Right(ready(Ok(response)))

@@ -2,7 +2,8 @@
 //!
 //! A node serves everybody on one port. Initiators and participants call [`coordinator`], operators and other
 //! nodes call [`admin`], and load balancers call [`health`]. Raft's own service shares the port and the
-//! access check, but lives in [`raft`](crate::raft).
+//! access check, but lives in [`raft`](crate::raft). The [`gateway`] turns HTTP and JSON into calls of
+//! [`coordinator`].
 //!
 //! # The way of a call
 //!
@@ -30,6 +31,7 @@ mod admin;
 mod caller;
 mod coordinator;
 mod forward;
+mod gateway;
 mod health;
 mod rate_limit;
 mod status;
@@ -41,6 +43,7 @@ pub(crate) use admin::{AdminService, AuditedAdmin, StatusReporter};
 pub(crate) use coordinator::CoordinatorService;
 pub(crate) use forward::Forwarder;
 use forward::LeaderClient;
+pub(crate) use gateway::Gateway;
 pub(crate) use health::HealthService;
 
 type GrpcResult<A> = Result<Response<A>, Status>;

@@ -23,6 +23,7 @@ mod exchange;
 mod fail_stop;
 mod generations;
 mod health;
+mod http_api;
 mod idempotency;
 mod inquiry;
 mod interactive;

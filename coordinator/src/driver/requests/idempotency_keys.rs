@@ -90,7 +90,8 @@ impl Driver {
         }
     }
 
-    fn require_attempts(&self) -> Result<(), DriverError> {
+    /// Refuses below the level at which every node knows attempts.
+    pub(crate) fn require_attempts(&self) -> Result<(), DriverError> {
         match self.shared.level() {
             level if level >= Level::ANSWERS => Ok(()),
             level => Err(DriverError::LevelTooLow {

@@ -74,6 +74,12 @@ impl CoordinatorService {
         Ok(Self { context })
     }
 
+    /// A new id. None if this node lags the leader so far that its ids might be closed.
+    pub(super) fn new_id(&self) -> Result<Option<TransactionId>, DriverError> {
+        let time = self.driver.id_clocks()?.begin(self.driver.is_ready());
+        Ok(time.map(|time| TransactionId::new(time, self.ids.random())))
+    }
+
     /// The identity that replies name.
     fn identity_to_pin(&self) -> String {
         let settings = self
@@ -96,11 +102,10 @@ impl Coordinator for CoordinatorService {
         counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             self.begins.take(self.driver.limits().begins_per_second)?;
-            let Some(time) = self.driver.id_clocks()?.begin(self.driver.is_ready()) else {
+            let Some(transaction) = self.new_id()? else {
                 let begin = async |mut leader: LeaderClient, request| leader.begin(request).await;
                 return self.forwarder.forward(request, begin).await;
             };
-            let transaction = TransactionId::new(time, self.ids.random());
             Ok(Response::new(v1::BeginReply {
                 cluster: self.cluster.as_str().into(),
                 identity: self.identity_to_pin(),

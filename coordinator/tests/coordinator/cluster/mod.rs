@@ -285,6 +285,21 @@ impl TestCluster {
         cluster.start_all_nodes().await
     }
 
+    /// Starts three nodes that require TLS, with the certificates that `unanimo cert init` has put in a folder.
+    pub(crate) async fn start_with_certificates(folder: &Path) -> Self {
+        let operator = unanimo_transport::Credentials::open(folder.join("operator")).unwrap();
+        let tls = ClusterTls {
+            nodes: (1..=3).map(|node| folder.join(format!("node-{node}"))).collect(),
+            operator: TlsConnector::new(operator, unanimo_transport::PlainText::Refused),
+            setting: "",
+        };
+        let cluster = Self {
+            tls: Some(tls),
+            ..Self::stopped(3, "")
+        };
+        cluster.start_all_nodes().await
+    }
+
     /// Renews the certificates of all nodes, and returns the serial numbers of the new ones.
     pub(crate) fn renew_certificates(&self, authority: &Authority) -> BTreeSet<String> {
         let renew = |(folder, node): (&PathBuf, usize)| {

@@ -101,6 +101,8 @@ pub(crate) struct TestParticipant {
     received: Arc<Mutex<Vec<ReceivedMessage>>>,
     /// The serial numbers of the callers' certificates.
     serials: Arc<Mutex<BTreeSet<String>>>,
+    /// The latest receipt in a Prepare.
+    pub(crate) receipt: Arc<Mutex<Option<v1::Receipt>>>,
 }
 
 impl TestParticipant {
@@ -162,6 +164,7 @@ impl TestParticipant {
             behaviour: watch::Sender::new(behaviour),
             received: Arc::default(),
             serials: Arc::default(),
+            receipt: Arc::default(),
         };
         let server = Server::builder().add_service(ParticipantServer::new(this.clone()));
         let incoming = Acceptor::new(listener).incoming_with(credentials);
@@ -309,6 +312,9 @@ impl Participant for TestParticipant {
         let serial = Peer::of(request.extensions()).and_then(Peer::serial);
         self.serials.lock().unwrap().extend(serial.map(str::to_owned));
         let message = request.into_inner();
+        if let Some(receipt) = &message.receipt {
+            *self.receipt.lock().unwrap() = Some(receipt.clone());
+        }
         let again = message.operation.is_none();
         // Reads the script before recording the message, because a test may change the script as soon as it
         // sees the message.
