@@ -11,8 +11,9 @@ use unanimo_transport::TcpConnector;
 
 use crate::print;
 
-/// Only problems, so that the instructions stay on the screen.
-pub(crate) const LOG_FILTER: &str = "warn,openraft=error";
+/// Only problems, so that the instructions stay on the screen. The two modules warn that other nodes know
+/// an earlier address after a change of `--listen`; there are no others, and the node corrects it by itself.
+pub(crate) const LOG_FILTER: &str = "warn,openraft=error,unanimo_coordinator::raft::replica=error,unanimo_coordinator::cluster::own_address=error";
 
 /// Runs the cluster until it is terminated.
 pub(crate) async fn run(listen: &Address, data: Option<PathBuf>) -> Result<(), Box<dyn Error>> {

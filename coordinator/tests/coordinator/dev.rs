@@ -128,6 +128,7 @@ async fn it_is_the_same_cluster_after_a_stop_a_kill_and_a_move() {
         assert!(output.contains("kept from the last run"), "{output}");
         assert_eq!(laptop.status(port).await["identity"], first["identity"]);
         process.kill();
+        assert!(!process.log().contains("address"), "{}", process.log());
     }
 }
 
