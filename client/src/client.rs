@@ -70,7 +70,7 @@ impl ClientOptions {
 
 /// Names of the client's spans. Each span covers all attempts of a call.
 pub(crate) const SUBMIT: &str = "Coordinator/Submit";
-const COMMIT: &str = "Coordinator/Commit";
+pub(crate) const COMMIT: &str = "Coordinator/Commit";
 
 /// Client of one cluster. Cheap to clone; clones share their connections.
 #[derive(Clone)]
@@ -377,6 +377,23 @@ impl Client {
         .await
     }
 
+    pub(crate) fn commit_request(
+        &self,
+        transaction: TransactionId,
+        participants: &Members,
+        receipts: &Receipts,
+    ) -> v1::CommitTransactionRequest {
+        v1::CommitTransactionRequest {
+            receipts: receipts_to_wire(receipts),
+            cluster: self.options.cluster.as_str().into(),
+            transaction: transaction.into(),
+            participants: members_to_wire(participants),
+            voting_timeout_ms: self.voting_timeout_ms(),
+            answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
+            ..Default::default()
+        }
+    }
+
     pub(crate) async fn commit_after(
         &self,
         earlier: EarlierCall,
@@ -385,15 +402,7 @@ impl Client {
         receipts: &Receipts,
         timeout: Duration,
     ) -> Result<Answer, CommitError> {
-        let request = v1::CommitTransactionRequest {
-            receipts: receipts_to_wire(receipts),
-            cluster: self.options.cluster.as_str().into(),
-            transaction: transaction.into(),
-            participants: members_to_wire(participants),
-            voting_timeout_ms: self.voting_timeout_ms(),
-            answer_when: v1::AnswerWhen::from(self.options.answer_when).into(),
-            ..Default::default()
-        };
+        let request = self.commit_request(transaction, participants, receipts);
         check_size(&request).map_err(|error| CommitError::Refused {
             reason: ErrorReason::Malformed,
             message: with_commit_caveat(earlier, error.to_string()),

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use thiserror::Error;
-use unanimo_core::{IdempotencyKey, Members, ParticipantId, TransactionId};
-use unanimo_proto::ErrorReason;
+use unanimo_core::{IdempotencyKey, Members, TransactionId};
+use unanimo_proto::{Doom, ErrorReason};
 use unanimo_transport::BadAddress;
 
 /// Why a client cannot be created.
@@ -220,68 +220,5 @@ pub enum CallError {
         waited: Duration,
         /// The error of the last attempt.
         last_error: String,
-    },
-}
-
-/// Why a transaction can only be aborted.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum Doom {
-    /// An operation failed at a participant, or its outcome there is unknown.
-    #[error("an operation at participant {participant} failed, or its outcome is unknown")]
-    Refused {
-        /// The participant to which the operation was sent.
-        participant: ParticipantId,
-    },
-    /// A call ended without a reply, so it is unknown whether its service has joined.
-    #[error(
-        "a call ended without a reply, so it is unknown whether its participant has joined: {last_error}"
-    )]
-    Unanswered {
-        /// The error of the call.
-        last_error: String,
-    },
-    /// A reply had no valid branch report, the header in which a participant reports whether it has joined.
-    /// The call was refused or timed out before it joined, the service is not a participant, or a proxy
-    /// answered.
-    #[error(
-        "a reply has no valid branch report ({problem}): the call was refused or timed out before it joined, the service is \
-         not a participant, or a proxy answered"
-    )]
-    Unreported {
-        /// The defect in the branch report.
-        problem: String,
-    },
-    /// A participant restarted after it had joined, and lost its work; or a call reached another of its
-    /// processes.
-    #[error(
-        "participant {participant} restarted between two calls and lost its work, or the calls reached different processes: send all \
-         calls of a transaction to one process"
-    )]
-    Restarted {
-        /// The participant that lost its work.
-        participant: ParticipantId,
-    },
-    /// A service replied with an error after it had joined, so it may hold only a part of the call's work.
-    #[error("a call failed with {status} after participant {participant} had joined")]
-    Failed {
-        /// The participant that holds work of the call.
-        participant: ParticipantId,
-        /// The HTTP or gRPC status of the reply.
-        status: String,
-    },
-    /// The transaction's deadline has passed. Calls after it are not sent, and the participants release their
-    /// work.
-    #[error("its deadline has passed; give `Client::begin` a timeout that covers all calls")]
-    DeadlinePassed,
-    /// A participant released its work before the transaction's deadline.
-    #[error(
-        "participant {participant} released its work after {held:?} (ParticipantOptions::joined_for_at_most)"
-    )]
-    WorkReleased {
-        /// The participant that released its work.
-        participant: ParticipantId,
-        /// How long the participant held the work.
-        held: Duration,
     },
 }

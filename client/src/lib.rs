@@ -90,11 +90,13 @@
 //! # Ok(()) }
 //! ```
 //!
+//! [`Transaction::interact`] runs such calls under an idempotency key, and tries again while that may help.
 //! `examples/booking` in the repository is a whole application of this kind.
 //!
 //! # Features
 //!
 //! - `tls` compiles ring's cryptography. Without it, a program that uses TLS installs a rustls provider.
+//! - `reqwest` adds `InteractiveTransaction::send`, for requests of reqwest 0.13.
 //! - `otlp` records a span for each submit and commit with OpenTelemetry's global tracer provider.
 
 mod attempts;
@@ -114,8 +116,10 @@ mod transaction;
 mod warnings;
 
 pub use client::{Client, ClientOptions};
-pub use error::{CallError, ClientError, CommitError, Doom, SubmitError};
-pub use interactive::{InteractiveTransaction, TransactionChannel, TransactionLayer};
+pub use error::{CallError, ClientError, CommitError, SubmitError};
+#[doc(hidden)]
+pub use interactive::Calls;
+pub use interactive::{InteractiveTransaction, SendError, TransactionChannel, TransactionLayer};
 pub use messages::Answer;
 pub use outcome::{Committed, Failure, KeyStatus, Outcome, OutputError, Refused};
 pub use transaction::Transaction;
@@ -126,5 +130,5 @@ pub use unanimo_core::{
     AbortReason, Cause, ClusterId, Decision, HoldId, IdempotencyKey, KeyError, Members, Operation, Output,
     ParticipantId, Reason, Results, TransactionId, Vote,
 };
-pub use unanimo_proto::ErrorReason;
+pub use unanimo_proto::{Doom, ErrorReason};
 pub use unanimo_transport::{Credentials, CredentialsError, PlainText, TcpConnector, TlsConnector};

@@ -27,10 +27,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A transaction that has not run yet. [`Client::transaction`] makes one.
 #[must_use = "a transaction does nothing until it is run"]
 pub struct Transaction {
-    client: Client,
+    pub(crate) client: Client,
     /// The key and the branches, or the first mistake in them.
-    work: Result<(IdempotencyKey, Vec<(ParticipantId, Operation)>), String>,
-    timeout: Duration,
+    pub(crate) work: Result<(IdempotencyKey, Vec<(ParticipantId, Operation)>), String>,
+    pub(crate) timeout: Duration,
 }
 
 impl Client {
@@ -198,7 +198,7 @@ async fn submit(
     client.attempts.retry(timeout, call).await
 }
 
-fn refuse_malformed(message: String) -> SubmitError {
+pub(crate) fn refuse_malformed(message: String) -> SubmitError {
     let reason = ErrorReason::Malformed;
     SubmitError::Refused { reason, message }
 }
@@ -207,7 +207,7 @@ fn refuse_malformed(message: String) -> SubmitError {
 pub(crate) struct KeyRetries {
     ends: Instant,
     /// The aborted attempt that the next one follows.
-    after: Option<TransactionId>,
+    pub(crate) after: Option<TransactionId>,
     /// When the current attempt began.
     began: Instant,
     pause: Duration,

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use thiserror::Error;
 use tonic::Status;
-use unanimo_client::ClientError;
+use unanimo_client::{ClientError, SendError};
 use unanimo_core::{
-    AddressError, ClusterId, Contradiction, Generation, ParticipantId, TransactionId, UnexpandedPath,
-    Violation, error_chain,
+    AddressError, Cause, ClusterId, Contradiction, Generation, ParticipantId, Reason, TransactionId,
+    UnexpandedPath, Violation, error_chain,
 };
 use unanimo_journal::{AppendError, OpenError, Sequence};
 use unanimo_proto::storage::UnreadableRecord;
@@ -322,7 +322,7 @@ pub enum JoinError {
     #[error("{reason}")]
     Refused {
         /// Why the operation was refused.
-        reason: unanimo_core::Reason,
+        reason: Reason,
     },
     /// Another operation of the transaction is running here; nothing was changed. Run a transaction's
     /// operations one at a time.
@@ -354,13 +354,57 @@ pub enum JoinError {
     /// aborted.
     #[error("{}", .0.message())]
     Unknown(Status),
+    /// A call that the handler has made to another service has failed. The error of that call converts into
+    /// this one, so that a handler needs only one type of error.
+    #[error("a nested call failed: {reason}")]
+    NestedCall {
+        /// The cause and the error of the call.
+        reason: Reason,
+    },
+}
+
+impl<E: std::error::Error + 'static> From<SendError<E>> for JoinError {
+    fn from(error: SendError<E>) -> Self {
+        let reason = match error {
+            SendError::NotSent(status) => Reason::failed(status.message()),
+            SendError::Transport(error) => Reason::new(Cause::Busy, error_chain(&error)),
+        };
+        Self::NestedCall { reason }
+    }
+}
+
+/// For the errors of `error_for_status`, and of reading a body.
+#[cfg(feature = "reqwest")]
+impl From<reqwest::Error> for JoinError {
+    fn from(error: reqwest::Error) -> Self {
+        let cause = match error.status().map(|status| status.as_u16()) {
+            Some(409 | 422) => Cause::Refused,
+            Some(408 | 429 | 502..=504) => Cause::Busy,
+            None if error.is_timeout() || error.is_body() => Cause::Busy,
+            Some(_) | None => Cause::Failed,
+        };
+        let reason = Reason::new(cause, error_chain(&error));
+        Self::NestedCall { reason }
+    }
 }
 
 impl JoinError {
+    /// The error as a reason, whose [cause](Cause::may_pass) says whether a new transaction may succeed.
+    pub fn reason(&self) -> Reason {
+        let cause = match self {
+            Self::Refused { reason } | Self::NestedCall { reason } => return reason.clone(),
+            Self::Busy | Self::NotStarted(_) => Cause::Busy,
+            Self::Repeated | Self::Unknown(_) => Cause::WorkLost,
+            Self::BadContext(BadContext::Expired { .. }) => Cause::Deadline,
+            Self::BadContext(_) | Self::TooLarge { .. } | Self::TooLate => Cause::Failed,
+        };
+        Reason::new(cause, self.to_string())
+    }
+
     /// Whether the transaction is unchanged, so that it may continue without this operation.
     pub fn changed_nothing(&self) -> bool {
         match self {
-            Self::Refused { .. } | Self::Repeated | Self::Unknown(_) => false,
+            Self::Refused { .. } | Self::Repeated | Self::Unknown(_) | Self::NestedCall { .. } => false,
             Self::Busy
             | Self::BadContext(_)
             | Self::TooLarge { .. }
@@ -376,6 +420,11 @@ impl From<JoinError> for Status {
         match error {
             JoinError::Refused { .. } | JoinError::TooLate => Self::failed_precondition(message),
             JoinError::Busy | JoinError::Repeated => Self::aborted(message),
+            JoinError::NestedCall { reason } => match reason.cause() {
+                Cause::Refused => Self::failed_precondition(message),
+                Cause::Busy => Self::unavailable(message),
+                _ => Self::internal(message),
+            },
             JoinError::BadContext(error) => error.into(),
             JoinError::TooLarge { .. } => refusal(ErrorReason::Malformed, message),
             JoinError::NotStarted(status) | JoinError::Unknown(status) => status,

@@ -81,6 +81,10 @@
 //!
 //! Nothing is durable before the vote: a restart loses the work, and the deadline aborts it.
 //!
+//! The same layer serves HTTP. With the feature `axum` a handler takes the [`Enlistment`] as an argument, and
+//! returns [`JoinError`]. It calls other services within the transaction through [`Enlistment::channel`], or
+//! with the feature `reqwest` through `Enlistment::send`.
+//!
 //! # Terms
 //!
 //! - The *holds* of a branch are whatever its resource manager has locked or set apart for it, so that its
@@ -180,6 +184,7 @@ pub use resource_manager::{
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use spawn::ServerHandle;
 pub use statistics::{InDoubtTimes, Statistics};
+pub use unanimo_client::SendError;
 pub use unanimo_core::{Cause, ClusterId, Output, ParticipantId, Reason, TransactionId};
 pub use unanimo_journal::DiskExecutor;
 pub use unanimo_proto::{BadContext, Context};

@@ -319,7 +319,7 @@ impl Metrics {
             Err(JoinError::TooLarge { .. }) => "too_large",
             Err(JoinError::TooLate) => "too_late",
             Err(JoinError::NotStarted(_)) => "not_started",
-            Err(JoinError::Unknown(_)) => "unknown",
+            Err(JoinError::Unknown(_) | JoinError::NestedCall { .. }) => "unknown",
         };
         self.joins(result).increment(1);
     }

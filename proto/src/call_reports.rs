@@ -270,6 +270,12 @@ impl CallReports {
         self.setback.as_ref()
     }
 
+    /// Whether this is a report of work in the transaction that no noted reply had.
+    pub fn lacks(&self, report: &BranchReport) -> bool {
+        let is_ours = (&report.cluster, report.transaction) == (&self.cluster, self.transaction);
+        is_ours && report.state != BranchState::Untouched && !self.work.contains(report)
+    }
+
     /// Whether a caller has to see the reply of a handler with these calls and `own` branches.
     pub fn has_effect(&self, own: &[BranchReport]) -> bool {
         let mut reports = own.iter().chain(&self.work);

@@ -25,11 +25,11 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use http::HeaderMap;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, StatusCode};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
-use tonic::{Code, Status};
+use tonic::Status;
 use unanimo_core::{CallNumber, ClusterId, Generation, ParticipantId, Timestamp, TransactionId};
 
 use crate::call_summary::CallSummary;
@@ -178,25 +178,6 @@ impl From<BadContext> for Status {
         };
         refusal(reason, format!("{error}; nothing was done"))
     }
-}
-
-/// The reply to a call of the application that is refused before it reaches its service. `request` has the
-/// headers of the call.
-///
-/// gRPC reports errors in the headers of a `200 OK`, which any other caller would read as success. Such a
-/// caller gets an HTTP error, with the explanation in the header `grpc-message`.
-pub fn refuse_call<B: Default>(request: &HeaderMap, error: Status) -> http::Response<B> {
-    let code = error.code();
-    let mut reply = error.into_http();
-    if is_grpc(request) {
-        return reply;
-    }
-    reply.headers_mut().remove(CONTENT_TYPE);
-    *reply.status_mut() = match code {
-        Code::FailedPrecondition => StatusCode::CONFLICT,
-        _ => StatusCode::BAD_REQUEST,
-    };
-    reply
 }
 
 /// Whether these are the headers of a gRPC call.

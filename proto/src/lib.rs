@@ -49,7 +49,7 @@ mod metadata;
 pub use call_reports::CallReports;
 pub use context::{
     BRANCH_KEY, BadContext, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallWork, Context,
-    JOIN_LIMIT_KEY, PATH_KEY, is_grpc, refuse_call,
+    JOIN_LIMIT_KEY, PATH_KEY, is_grpc,
 };
 pub use convert::{
     AbortMessage, CommitMessage, Inquiry, InquiryAnswer, MalformedMessage, MalformedRegistration,

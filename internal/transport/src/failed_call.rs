@@ -30,7 +30,12 @@ pub fn not_sent(message: impl Into<String>) -> Status {
 
 /// Whether the call was never sent, for example because no connection could be made: it started nothing.
 pub fn never_sent(error: &(dyn Error + 'static)) -> bool {
-    causes(error).any(|cause| cause.is::<tonic::ConnectError>() || cause.is::<UnsentCall>())
+    causes(error).any(|cause| {
+        let of_hyper = cause.downcast_ref::<hyper_util::client::legacy::Error>();
+        cause.is::<tonic::ConnectError>()
+            || cause.is::<UnsentCall>()
+            || of_hyper.is_some_and(|error| error.is_connect())
+    })
 }
 
 /// Whether the server has processed no message of the call: it was [`never_sent`], or a graceful shutdown of

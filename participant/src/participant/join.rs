@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
 use tokio::sync::oneshot;
 use unanimo_core::{
-    BranchInput, CallNumber, JoinAnswer, JoinRequest, Operation, OperationId, ParticipantId, TransactionId,
+    BranchInput, ClusterId, JoinAnswer, JoinRequest, Operation, OperationId, ParticipantId, TransactionId,
 };
 use unanimo_proto::{BadContext, BranchReport, BranchState, CallWork, Context};
 
@@ -118,17 +117,11 @@ impl Participant {
         self.inner.options.joined_for_at_most
     }
 
-    /// Takes the transaction's context and the call's number out of the headers of a call, and counts invalid
-    /// ones. None if the call belongs to no transaction.
-    pub(crate) fn take_context(
-        &self,
-        headers: &mut HeaderMap,
-    ) -> Result<Option<(Context, Option<CallNumber>)>, BadContext> {
-        let taken = Context::take_from(headers, &self.inner.options.cluster);
-        taken.inspect_err(|error| self.count_bad_context(error))
+    pub(crate) fn cluster_id(&self) -> &ClusterId {
+        &self.inner.options.cluster
     }
 
-    fn count_bad_context(&self, error: &BadContext) {
+    pub(crate) fn count_bad_context(&self, error: &BadContext) {
         self.inner.counters.bad_contexts.increment();
         self.inner.counters.metrics.bad_context(error);
         if let Some(omitted) = self.inner.bad_context_log.admit() {

@@ -7,12 +7,14 @@ use http::{Request, Response, StatusCode};
 use tonic::Status;
 use tower::{Layer, Service, ServiceExt as _, service_fn};
 use unanimo_client::{
-    Client, ClientOptions, CommitError, Decision, Doom, InteractiveTransaction, TransactionLayer,
+    Client, ClientOptions, CommitError, Decision, Doom, InteractiveTransaction, SendError, TransactionLayer,
 };
 use unanimo_core::Vote;
 use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
-use unanimo_proto::{BRANCH_KEY, CONTEXT_KEY, Context, ErrorReason, JOIN_LIMIT_KEY};
+use unanimo_proto::{
+    BRANCH_KEY, BranchReport, BranchState, CONTEXT_KEY, Context, ErrorReason, JOIN_LIMIT_KEY,
+};
 use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::join::{commit, vote};
@@ -58,6 +60,14 @@ pub(crate) async fn call(
     let mut channel = layer.layer(service(participant));
     let ready = channel.ready().await.unwrap();
     ready.call(Request::new(operations)).await.unwrap()
+}
+
+/// The status that a generated gRPC client returns for a call that the channel does not send.
+async fn not_sent(layer: TransactionLayer, participant: &Participant) -> Status {
+    let called = layer.layer(service(participant)).oneshot(Request::new("yes"));
+    let error = called.await.unwrap_err();
+    assert!(matches!(error, SendError::NotSent(_)), "{error}");
+    Status::from_error(error.into())
 }
 
 pub(crate) async fn begin(world: &World) -> InteractiveTransaction {
@@ -133,6 +143,7 @@ async fn a_refused_operation_dooms_the_transaction_and_releases_every_hold() {
     assert!(response.headers().contains_key(BRANCH_KEY));
     let doom = Doom::Refused {
         participant: "stock".parse().unwrap(),
+        reason: "card".into(),
     };
     assert_eq!(tx.doom(), Some(doom));
     let error = tx.commit(TIMEOUT).await.unwrap_err();
@@ -166,10 +177,8 @@ async fn a_dropped_transaction_is_aborted_unless_it_was_committed() {
     tx.abort(TIMEOUT).await.unwrap();
     assert_eq!(world.coordinator.aborts().len(), 2);
     // The client sends no further call for this transaction.
-    let response = call(layer, &participant, "yes").await;
-    let status = Status::from_header_map(response.headers()).unwrap();
+    let status = not_sent(layer, &participant).await;
     assert_eq!(status.code(), tonic::Code::FailedPrecondition);
-    assert_eq!(response.status(), StatusCode::CONFLICT);
     assert_eq!(world.recorder.count(Call::Prepare, transaction(2)), 1);
 }
 
@@ -408,9 +417,8 @@ async fn after_the_deadline_no_call_is_sent() {
     let tx = begin(&world).await;
     tokio::time::pause();
     tokio::time::advance(TIMEOUT).await;
-    let response = call(tx.layer(), &participant, "yes").await;
-    assert_eq!(refused(&response), Some(ErrorReason::BadContext));
-    assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+    let status = not_sent(tx.layer(), &participant).await;
+    assert_eq!(reason(&status), Some(ErrorReason::BadContext));
     assert_eq!(tx.doom(), Some(Doom::DeadlinePassed));
     // The client refuses the call before it reaches the service.
     assert_eq!(participant.statistics().bad_contexts, 0);
@@ -514,6 +522,42 @@ async fn a_service_that_gets_a_copy_of_the_headers_does_not_join() {
     assert_eq!(response.body(), "no transaction");
     assert_eq!(world.recorder.holds(), [tx.transaction()]);
     assert_eq!(other_world.recorder.calls(), []);
+}
+
+#[tokio::test]
+async fn a_reply_keeps_forwarded_reports_of_work_in_its_transaction() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
+    let tx = begin(&world).await;
+    let reports = [
+        ("other", tx.transaction(), BranchState::Joined),
+        ("idle", tx.transaction(), BranchState::Untouched),
+        ("foreign", transaction(99), BranchState::Joined),
+    ];
+    let forwarding = service_fn(move |request| async move {
+        let mut reply = join_operations(request).await?;
+        for (name, transaction, state) in reports {
+            let report = BranchReport {
+                cluster: "test".parse().unwrap(),
+                transaction,
+                participant: name.parse().unwrap(),
+                generation: unanimo_core::Generation(1),
+                state,
+                work: None,
+            };
+            reply
+                .headers_mut()
+                .append(BRANCH_KEY, report.to_wire().parse().unwrap());
+        }
+        Ok::<_, Infallible>(reply)
+    });
+    let channel = tx.channel(JoinLayer::new(&participant).layer(forwarding));
+    channel.oneshot(Request::new("yes")).await.unwrap();
+    assert_eq!(
+        tx.participants(),
+        ["other", "stock"].map(|name| name.parse().unwrap()).into()
+    );
+    assert_eq!(tx.doom(), None);
 }
 
 #[tokio::test]
