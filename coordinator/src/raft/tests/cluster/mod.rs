@@ -2,6 +2,7 @@
 
 mod backups;
 mod faulty_service;
+mod large_values;
 mod membership;
 pub(super) mod node;
 mod refusals;
