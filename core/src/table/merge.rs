@@ -2,7 +2,7 @@
 
 use super::Command;
 
-/// Maximum number of transactions in one command. The command rewrites their records, up to 16 KiB each, and
+/// Maximum number of transactions in one command. The command rewrites their records, up to 32 KiB each, and
 /// the table applies all changes of a log entry in one batch.
 const MAX_TRANSACTIONS: usize = 32;
 
