@@ -56,8 +56,8 @@
 //! | `kafka`, `nats`, `pubsub`, `rabbitmq`, `redis`, `sqs`, `webhooks` | messages through this broker |
 //! | `http-keys` | `Idempotency-Key` for a service's own HTTP API |
 //!
-//! `tls` is for a cluster with certificates, and `test` adds `TestCluster`. `docs/reference/crates.md` has
-//! all features.
+//! `axum` and `reqwest` are for interactive calls over HTTP, `tls` is for a cluster with certificates, and
+//! `test` adds `TestCluster`. `docs/reference/crates.md` has all features.
 
 #[cfg(feature = "client")]
 mod cluster;
