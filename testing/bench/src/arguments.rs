@@ -44,6 +44,9 @@ pub(crate) struct Arguments {
     /// Measure the cost of retaining this many decisions, instead of the usual points.
     #[arg(long, value_name = "DECISIONS", conflicts_with = "single")]
     pub(crate) retained: Option<u64>,
+    /// Compare HTTP and JSON with unary gRPC calls, instead of the usual points.
+    #[arg(long, conflicts_with_all = ["single", "retained", "bank", "tls", "early_answer", "html"])]
+    pub(crate) http: bool,
     /// Measure one payment mode only, for profiling.
     #[arg(long, value_name = "MODE")]
     only: Option<PaymentMode>,

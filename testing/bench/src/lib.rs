@@ -19,6 +19,7 @@ mod run;
 mod summary;
 mod system;
 
+pub mod http_cost;
 pub mod program_comparison;
 pub mod retention_cost;
 pub mod single_point;

@@ -8,7 +8,9 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use bench::program_comparison::Comparison;
-use bench::{ClusterSettings, Plan, Storage, folder_on_disk, retention_cost, single_point, sql_comparison};
+use bench::{
+    ClusterSettings, Plan, Storage, folder_on_disk, http_cost, retention_cost, single_point, sql_comparison,
+};
 use clap::Parser as _;
 use serde::Serialize;
 use unanimo_coordinator::until_terminated;
@@ -100,6 +102,9 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
     }
     if let Some(one) = arguments.one() {
         return print(&single_point::measure(&settings, one).await?, arguments.json);
+    }
+    if arguments.http {
+        return print(&http_cost::measure(&settings, plan.turns).await?, arguments.json);
     }
     if let Some(decisions) = arguments.retained {
         let retained = retention_cost::measure(&settings, decisions, plan.turns, progress).await?;

@@ -56,6 +56,21 @@ fn each_payment_mode_reports_figures_and_removes_its_data() {
 }
 
 #[test]
+fn http_is_compared_with_grpc() {
+    let data = folder();
+    // Direct calls are not retried, so an election ends the run.
+    let mut runs = (0..3).map(|_| bench(data.path(), &["--http", "--quick", "--turns", "1", "--json"]));
+    let output = runs.find(|output| {
+        eprintln!("{output:?}");
+        output.status.success()
+    });
+    let cost: serde_json::Value = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+    for kind in ["with_key", "with_id"] {
+        assert!(cost[kind]["ratio"]["median"].as_f64() > Some(0.0), "{cost}");
+    }
+}
+
+#[test]
 fn a_data_folder_in_memory_is_refused() {
     let output = bench(Path::new("/dev/shm"), &["--only", "unanimo"]);
     assert!(!output.status.success());

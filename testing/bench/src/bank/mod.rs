@@ -15,6 +15,7 @@
 //! [`Bank`]: reference_bank::bank::Bank
 
 mod change_journal;
+mod json;
 mod on_mariadb;
 mod on_postgres;
 mod plain_sql;
@@ -25,6 +26,7 @@ use reference_bank::{AccountId, BankName, Cents, Operation};
 use tonic::Status;
 use unanimo_postgres::BoxError;
 
+pub(crate) use json::JsonChange;
 pub(crate) use on_mariadb::MariaDbBank;
 pub(crate) use on_postgres::PostgresBank;
 pub use serving::{BankConfig, ServingError, serve};

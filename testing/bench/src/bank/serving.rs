@@ -18,6 +18,7 @@ use unanimo_table::{Checkpointer, PackedTable, SledOptions, SledTable, Table, Ta
 use unanimo_transport::{Keepalive, SystemClock, TcpConnector};
 
 use super::change_journal::ChangeJournal;
+use super::json::JsonBank;
 use super::{BANK, MariaDbBank, PostgresBank};
 use crate::databases::{AdapterSettings, DatabaseUrl, IN_FLIGHT};
 use crate::system::probe::Probe;
@@ -125,7 +126,8 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
         return serve_with(listener, participant, bank, syncs).await;
     }
     let bank = open_bank(&config, &syncs)?;
-    let participant = Participant::start_with(config.start_options(options)?, parts, bank.clone()).await?;
+    let participant =
+        Participant::start_with(config.start_options(options)?, parts, JsonBank(bank.clone())).await?;
     serve_with(listener, participant, bank, syncs).await
 }
 

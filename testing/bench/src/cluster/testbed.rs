@@ -145,6 +145,7 @@ impl<'a> Testbed<'a> {
             client: Client::new(options, load.as_ref())?,
             banks: banks(world, load.as_ref())?,
             accounts: AccountRange { count: ACCOUNTS, hot },
+            direct: None,
         };
         for (bank, channel) in &payer.banks {
             let mut request = Request::new(OpenAccountsRequest {

@@ -1,6 +1,7 @@
 //! The load generator: closed loop (a fixed number in flight) or open loop (a fixed rate).
 
 mod calls;
+mod direct;
 mod payer;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 #[cfg(test)]
 pub(crate) use calls::empty_histogram;
 pub(crate) use calls::{Call, Calls};
+pub(crate) use direct::DirectCalls;
 pub use payer::PaymentMode;
 pub(crate) use payer::{AccountRange, PayError, Payer, PaymentResult};
 

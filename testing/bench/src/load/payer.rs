@@ -13,7 +13,8 @@ use tonic::{Request, Status};
 use unanimo_client::{CallError, Client, CommitError, SubmitError};
 use unanimo_core::{Decision, Operation, ParticipantId};
 
-use crate::bank::to_operation;
+use super::DirectCalls;
+use crate::bank::{JsonChange, to_operation};
 use crate::wire::bank_client::BankClient;
 use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
 
@@ -75,6 +76,8 @@ pub(crate) enum PayError {
     /// A one-shot transaction failed.
     #[error(transparent)]
     Submit(#[from] SubmitError),
+    #[error("a direct call to the leader failed: {0}")]
+    Direct(unanimo_postgres::BoxError),
     #[error("a transaction could not begin: {0}")]
     Begin(#[from] CallError),
     #[error("a call within a transaction failed: {0}")]
@@ -91,6 +94,8 @@ pub(crate) struct Payer {
     /// The participant id and the channel of each bank.
     pub(crate) banks: Vec<(ParticipantId, Channel)>,
     pub(crate) accounts: AccountRange,
+    /// If set, one-shot transactions bypass the client library.
+    pub(crate) direct: Option<DirectCalls>,
 }
 
 impl Payer {
@@ -129,6 +134,16 @@ impl Payer {
     }
 
     async fn pay_one_shot(&self) -> Result<PaymentResult, PayError> {
+        if let Some(direct) = &self.direct {
+            let names = self.banks.iter().map(|(bank, _)| bank.as_str());
+            let changes = self
+                .changes()
+                .map(|(account, amount)| JsonChange { account, amount });
+            let branches = names.zip(changes).collect();
+            // Boxed, so that the future of every other payment stays small.
+            let submitted = Box::pin(direct.submit(self.client.new_transaction(), branches));
+            return submitted.await.map_err(PayError::Direct);
+        }
         let mut branches = Vec::with_capacity(self.banks.len());
         for ((bank, _), (account, amount)) in self.banks.iter().zip(self.changes()) {
             let operation = to_operation(account, amount).map_err(PayError::Invalid)?;
@@ -195,6 +210,7 @@ mod tests {
                 client: Client::connect("test".parse().unwrap(), ["127.0.0.1:1"]).unwrap(),
                 banks: (0..members).map(bank).collect(),
                 accounts: AccountRange { count: 5, hot: true },
+                direct: None,
             };
             let changes: Vec<_> = payer.changes().collect();
             assert_eq!(changes.len(), members);

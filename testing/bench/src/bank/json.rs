@@ -1,0 +1,47 @@
+//! Changes in JSON, which is the only form that a transaction over HTTP can have.
+
+use bytes::Bytes;
+use reference_bank::bank::Bank;
+use serde::{Deserialize, Serialize};
+use unanimo_core::TransactionId;
+use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
+
+use super::to_operation;
+
+/// Adds a signed amount to an account.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct JsonChange {
+    pub(crate) account: u32,
+    pub(crate) amount: i64,
+}
+
+/// A bank that takes a [`JsonChange`] beside its own operations, none of which begins with a brace.
+pub(super) struct JsonBank(pub(super) Bank);
+
+impl ResourceManager for JsonBank {
+    async fn prepare(&self, id: TransactionId, mut operation: Bytes) -> Result<Preparation, ResourceError> {
+        if operation.starts_with(b"{")
+            && let Ok(JsonChange { account, amount }) = serde_json::from_slice(&operation)
+            && let Ok(change) = to_operation(account, amount)
+        {
+            operation = change.encode();
+        }
+        self.0.prepare(id, operation).await
+    }
+
+    async fn commit(&self, id: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+        self.0.commit(id, redo).await
+    }
+
+    async fn sync(&self) -> Result<(), ResourceError> {
+        self.0.sync().await
+    }
+
+    async fn abort(&self, id: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
+        self.0.abort(id, redo).await
+    }
+
+    async fn restore(&self, id: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
+        self.0.restore(id, redo).await
+    }
+}
