@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
-use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
+use unanimo_participant::{
+    Bytes, Durable, Output, Preparation, ResourceError, ResourceManager, TransactionId,
+};
 use unanimo_table::{Batch, Checkpointer, Table, TableError};
 use unanimo_testkit::{Cell, Matrix, OpenError, Operations, Row, Service, Storage, test};
 
@@ -173,7 +175,8 @@ impl ResourceManager for Shop {
             StockFault::VotesTooEarly => Bytes::new(),
             _ => operation,
         };
-        Ok(Preparation::Yes { redo })
+        let result = Output::new(free.to_string());
+        Ok(Preparation::YesWith { redo, result })
     }
 
     async fn vote(&self, transaction: TransactionId, redo: Bytes) -> Result<Preparation, ResourceError> {

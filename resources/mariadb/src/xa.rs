@@ -54,7 +54,8 @@ impl Xa {
     /// error is a failure, after which the transaction may run again under its key.
     ///
     /// **An operation must change each row that its Yes depends on.** A crash of the server releases the
-    /// locks on rows that were locked (`FOR UPDATE`) but not changed.
+    /// locks on rows that were locked (`FOR UPDATE`) but not changed. MariaDB releases shared locks even
+    /// when it prepares the branch, except at the serializable level.
     ///
     /// # Panics
     ///

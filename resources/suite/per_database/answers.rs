@@ -14,6 +14,7 @@ use unanimo_proto::v1::participant_client::ParticipantClient;
 use super::promise_rules::{new_transaction, request_vote};
 use crate::answering::{
     BoxError, KEPT_LOCKS, PREPARES_WITHOUT_FOLDER, RAISE, Sql, connect, connect_reserving, execute,
+    start_own_server,
 };
 use crate::dialect::{Options, RowLock};
 use crate::suite::cluster::{Process, Shop};
@@ -132,7 +133,7 @@ impl Service {
         let mut options = self.shop.options(&self.world.name, port);
         options.data = options.data.filter(|_| self.has_folder);
         // Some tests play the leader, so the cluster must not decide.
-        options.inquiry_after = HOUR;
+        (options.inquiry_after, options.shutdown_patience) = (HOUR, Duration::from_millis(100));
         options
     }
 
@@ -352,31 +353,39 @@ async fn the_call_that_creates_a_hold_gets_its_result() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_prepare_gets_the_first_result_from_the_next_process() {
+async fn a_result_survives_a_restart_of_the_service_and_a_crash_of_its_database() {
+    let (mut server, url) = start_own_server();
+    let (id, mut promises) = (new_transaction(), Vec::new());
+    let read = named("select 1", Answer::Unique);
     for (kind, has_folder) in Service::all() {
-        let service = Service::new("repeats", kind, has_folder).await;
-        let (first, id, take) = (
-            service.start(1).await,
-            new_transaction(),
-            named(TAKE_LAMP, Answer::Unique),
-        );
-        let voted = service.vote(&first, id, Some(take.clone())).await;
-        assert!(voted.result().is_some(), "{voted}");
-        let stopping = first.participant.clone();
-        first.run(async move { stopping.shutdown().await }).await;
-        first.kill();
-        let second = service.start(2).await;
-        for operation in [Some(take), None] {
+        let service = Service {
+            world: World::at(&url, &format!("restart_{kind:?}_{has_folder}").to_lowercase()).await,
+            shop: Shop::start().await,
+            kind,
+            has_folder,
+        };
+        let process = service.start(1).await;
+        let voted = service.vote(&process, id, Some(read.clone())).await;
+        assert!(voted.result().is_some(), "{}: {voted}", service.world.name);
+        let stopping = process.participant.clone();
+        process.run(async move { stopping.shutdown().await }).await;
+        process.kill();
+        promises.push((service, voted));
+    }
+    server.kill().unwrap();
+    server.restart().unwrap();
+    for (service, voted) in promises {
+        let process = service.start(2).await;
+        for operation in [Some(read.clone()), None] {
             assert_eq!(
-                service.vote(&second, id, operation).await,
+                service.vote(&process, id, operation).await,
                 voted,
                 "{}",
                 service.world.name
             );
         }
-        service.commit(&second, id).await;
-        assert_eq!(service.world.lamps().await, (19, 0));
-        second.kill();
+        service.commit(&process, id).await;
+        process.kill();
     }
 }
 

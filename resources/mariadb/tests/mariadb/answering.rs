@@ -1,16 +1,25 @@
 //! What the suite's tests of answers need of MariaDB and MySQL.
 
 use mysql_async::prelude::Queryable as _;
+use unanimo_harness::MariaDbServer;
 pub(crate) use unanimo_mariadb::{BoxError, Sql};
 use unanimo_mariadb::{MariaDb, MariaDbOptions, Reservation, Reservations, Vote};
 
 use crate::per_database::answers::Named;
-use crate::support::connect_with_retry;
 pub(crate) use crate::support::connect_xa as connect;
+use crate::support::{connect_with_retry, start_server};
 
 pub(crate) const PREPARES_WITHOUT_FOLDER: bool = false;
-pub(crate) const KEPT_LOCKS: [&str; 2] = ["for update", "lock in share mode"];
+/// MariaDB releases shared locks at `XA PREPARE`, except at the serializable level.
+pub(crate) const KEPT_LOCKS: [&str; 1] = ["for update"];
 pub(crate) const RAISE: &str = "signal sqlstate '45000' set message_text = 'sold out'";
+
+/// A server of the test's own, and its URL.
+pub(crate) fn start_own_server() -> (MariaDbServer, String) {
+    let server = start_server(&[]);
+    let url = server.url("");
+    (server, url)
+}
 
 pub(crate) async fn execute(sql: &mut Sql, statement: &str) -> Result<(), BoxError> {
     Ok(sql.query_drop(statement).await?)

@@ -1,7 +1,7 @@
 //! What the suite's tests of answers need of PostgreSQL, and the results in its separate records.
 
 use unanimo_core::RequestHash;
-use unanimo_harness::retry_until_ok;
+use unanimo_harness::{PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::ResourceManager;
 use unanimo_participant::shared_journal::{Lookup, Promise};
 pub(crate) use unanimo_postgres::{BoxError, Sql};
@@ -14,6 +14,13 @@ use crate::support::{Plan, World, journal_of, take_seat, transaction};
 pub(crate) const PREPARES_WITHOUT_FOLDER: bool = true;
 pub(crate) const KEPT_LOCKS: [&str; 2] = ["for update", "for share"];
 pub(crate) const RAISE: &str = "do $$ begin raise exception 'sold out'; end $$";
+
+/// A server of the test's own, and its URL.
+pub(crate) fn start_own_server() -> (PostgresServer, String) {
+    let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
+    let url = server.url("postgres");
+    (server, url)
+}
 
 pub(crate) async fn connect(options: PostgresOptions) -> Postgres {
     Postgres::connect_with(options).await.unwrap()
@@ -70,14 +77,14 @@ async fn the_late_record_of_lost_work_does_not_replace_that_of_a_promise() {
         options.shares_journal = true;
         options
     };
-    let world = World::new("late_record").await;
+    let world = World::new("stale_record").await;
     let processes = [
         world.start_with(shared(&world)).await,
         world.start_with(shared(&world)).await,
     ];
     check_late_record(&world, processes, &take_seat(1)).await;
 
-    let world = World::new("late_reservation").await;
+    let world = World::new("stale_reservation").await;
     let processes = [
         world.reserving_with(shared(&world)).await,
         world.reserving_with(shared(&world)).await,
