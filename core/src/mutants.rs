@@ -57,6 +57,7 @@ pub enum Mutant {
     M44,
     M45,
     M46,
+    M47,
     F1,
     F2,
     F3,
@@ -93,7 +94,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 46] = [
+    pub const ALL: [Self; 47] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -140,6 +141,7 @@ impl Mutant {
         Self::M44,
         Self::M45,
         Self::M46,
+        Self::M47,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -207,6 +209,7 @@ impl Mutant {
             Self::M44 => "a service's refusal is not final for its key",
             Self::M45 => "a late copy of a request starts another attempt",
             Self::M46 => "a Prepared record lacks the result",
+            Self::M47 => "a branch does not compare its work with a receipt that lists nested calls",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

@@ -9,9 +9,12 @@
 //! final state no branch is in doubt, no holds remain, and every member knows each decision. A scope also
 //! fails if it never reaches its expected outcomes.
 //!
-//! The calls of an interactive transaction have a model of their own, `exhaustive/calls.rs`. Left out are a
-//! request that is retried under its key with a new id, Raft, and durations. Cluster time advances only once,
-//! and a branch in doubt may inquire at any time.
+//! In the scopes named "outputs" every run of an operation has another result or typed refusal, and a
+//! decision must have those of the runs that it rests on (`exhaustive/outputs.rs`).
+//!
+//! Attempts under an idempotency key have a model of their own, `exhaustive/attempts.rs`, and so have the
+//! calls of an interactive transaction, nested or not, `exhaustive/calls.rs`. Left out are Raft and durations.
+//! Cluster time advances only once, and a branch in doubt may inquire at any time.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core
 //! --release --test model` explores the wide ones and prints how many states there are.
@@ -23,11 +26,14 @@
 mod exhaustive;
 mod selected_mutant;
 
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::io::Write as _;
 use std::num::NonZero;
 use std::time::Instant;
 
-use stateright::{Checker as _, HasDiscoveries, Model as _};
+use stateright::{Checker as _, HasDiscoveries, Model};
+use unanimo_core::Output;
 
 use exhaustive::{LeaderChange, MemberVote, Protocol, Scope, StepKind};
 
@@ -102,7 +108,33 @@ fn scopes() -> Vec<Scope> {
         instant_sync: true,
         ..named("abort requests")
     };
+    let outputs = |scope: &Scope, name| Scope {
+        output_bytes: 1,
+        ..scope.renamed(name)
+    };
     let mut scopes = vec![
+        Scope {
+            answers: YES_OR_NO,
+            ..outputs(&crashes, "outputs, crashes")
+        },
+        Scope {
+            output_bytes: Output::MAX_BYTES / 2,
+            ..crashes.renamed("outputs at the limit")
+        },
+        Scope {
+            crashes: 1,
+            instant_sync: true,
+            ..outputs(&leader_dies, "outputs, leader dies")
+        },
+        Scope {
+            instant_sync: true,
+            ..outputs(&old_copies, "outputs, old copies")
+        },
+        Scope {
+            lost_processes: 1,
+            instant_sync: false,
+            ..outputs(&shared_journal, "outputs, shared journal")
+        },
         wide_or_narrow(
             Scope {
                 answers: ANY,
@@ -250,6 +282,33 @@ fn threads() -> usize {
 fn print_uncaptured(line: &str) {
     let mut out = std::io::stdout().lock();
     out.write_all(format!("{line}\n").as_bytes()).unwrap();
+}
+
+/// Explores one of the smaller models, and panics with the path to a violation.
+fn explore<M>(name: &str, model: M)
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq,
+{
+    selected_mutant::plant();
+    let began = Instant::now();
+    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures);
+    let checker = checker.spawn_bfs().join();
+    let (states, seconds) = (checker.unique_state_count(), began.elapsed().as_secs_f64());
+    print_uncaptured(&format!("model {name}: {states} states, {seconds:.1} s"));
+    for property in checker.model().properties() {
+        if property.expectation.discovery_is_failure()
+            && let Some(path) = checker.discovery(property.name)
+        {
+            panic!(
+                "{name}: \"{}\" is broken by {:?}",
+                property.name,
+                path.into_actions()
+            );
+        }
+    }
+    checker.assert_properties();
 }
 
 #[test]

@@ -236,9 +236,12 @@ pub(super) fn prepare(
     request: PrepareRequest,
     now: Timestamp,
 ) -> Transition {
+    let is_nested = |receipt: &Receipt| receipt.calls.keys().any(|call| call.parts().len() > 1);
+    let skips_check = mutants::is_on(Mutant::M38)
+        || (mutants::is_on(Mutant::M47) && request.receipt.as_deref().is_some_and(is_nested));
     // A leader that takes the transaction over has no receipt, as it has no operations (R6), so it cannot
     // complete this branch.
-    if receipt != request.receipt && !mutants::is_on(Mutant::M38) {
+    if receipt != request.receipt && !skips_check {
         let reply = smallvec![BranchEffect::Vote(no(OTHER_WORK))];
         return release(transaction, work, OTHER_WORK, reply);
     }

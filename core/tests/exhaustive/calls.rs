@@ -1,18 +1,20 @@
-//! The calls of an interactive transaction to one participant, behind a proxy that repeats them (R9).
+//! The calls of an interactive transaction, behind proxies that repeat them (R9).
 //!
-//! The application makes two calls, and commits. The proxy delivers two copies of each call, at any time
-//! after it was sent, and returns the reply of either. Each copy runs the service's handler, which joins up
-//! to two operations, may ignore their errors, and may reply at any point. The participant may restart, and a
-//! new leader may request the vote without a receipt. The application trusts every reply that does not say
-//! `refused`, so the rule holds without the client's own checks.
+//! The application makes its calls in turn, and commits. A proxy delivers several copies of a call, at any
+//! time after it was sent, and returns the reply of any one. Each copy runs the service's handler, which
+//! joins some operations, may ignore their errors, and makes its nested calls in turn. So two runs of call 1
+//! both make a call 1.1, and its copies may arrive after their caller has ended. A reply reports the work of
+//! its run, and of the replies that the run has seen. A participant may restart, and a new leader may request
+//! a vote without a receipt. Callers trust every reply that does not say `refused`, so the rule holds without
+//! the libraries' own checks.
 //!
-//! The model ends at the vote. What follows a promise is the same for every transaction, and the main model
-//! covers it.
+//! The model ends at the first vote, because each member checks its own receipt. What follows a promise is
+//! the same for every transaction, and the main model covers it.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use stateright::{Checker as _, HasDiscoveries, Model, Property};
+use stateright::{Model, Property};
 use unanimo_core::coordinator::CommitRequest;
 use unanimo_core::{
     Branch, BranchEffect, BranchInput, BranchPhase, CallNumber, Generation, JoinAnswer, JoinRequest, Members,
@@ -20,256 +22,342 @@ use unanimo_core::{
     Timestamp, Transaction, TransactionEffect, TransactionId, Work,
 };
 
-const CALLS: u8 = 2;
-const COPIES: u8 = 2;
-const OPERATIONS: u8 = 2;
-const NOW: Timestamp = Timestamp::from_unix_ms(1);
-const DEADLINE: Timestamp = Timestamp::from_unix_ms(2);
+use super::names::{DEADLINE, MEMBERS, NOW};
 
-/// The run of the handler for one copy of a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// The index of the run that stands for the application.
+const APPLICATION: usize = 0;
+
+/// A call, with the calls that its handler makes.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    member: usize,
+    /// The most operations that a run of its handler joins.
+    operations: u8,
+    copies: u8,
+    nested: &'static [Call],
+}
+
+/// The run of a handler for one copy of a call.
+#[derive(Debug)]
 struct Run {
-    call: u8,
-    copy: u8,
+    call: Call,
+    /// Empty for the application.
+    number: Vec<u32>,
+    /// The run that makes the call, and how many calls it makes before.
+    caller: Option<(usize, usize)>,
 }
 
-impl Run {
-    fn all() -> impl Iterator<Item = Self> {
-        (0..CALLS).flat_map(|call| (0..COPIES).map(move |copy| Self { call, copy }))
-    }
-
-    /// The operation with this index. The redo data of a branch are its operations, one after another.
-    fn operation(self, index: u8) -> [u8; 3] {
-        [self.call, index, self.copy]
-    }
-}
-
+/// The operations that one run has joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Handler {
-    NotArrived,
-    Running {
-        joined: u8,
-        is_refused: bool,
-    },
-    /// Its operation is at the resource manager.
-    Waiting {
-        joined: u8,
-        is_refused: bool,
-    },
-    /// Its reply is on the way, and says `joined` or `untouched`.
-    Replied {
-        joined: u8,
-        generation: Generation,
-    },
-    /// Its reply is lost, has arrived, or dooms the transaction.
-    Ended,
+struct Report {
+    run: usize,
+    operations: u8,
+    generation: Generation,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Handler {
+    joined: u8,
+    /// Its reply would doom the transaction.
+    is_refused: bool,
+    /// It has replied, or its process has ended.
+    has_ended: bool,
+    /// How many of its calls have a reply. It has sent the next one.
+    answered: usize,
+    /// The reports in those replies.
+    reports: Vec<Report>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Member {
+    generation: Generation,
+    branch: Branch,
+    /// The redo data with which the resource manager answers the operation or vote that it works on.
+    working: Option<Bytes>,
+    /// The run whose operation that is.
+    waiting: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct State {
-    handlers: [[Handler; COPIES as usize]; CALLS as usize],
-    /// The call whose reply the application awaits. After the last reply it commits.
-    awaited: u8,
-    receipts: Receipts,
-    /// The operations behind the replies that the application has seen.
-    seen: Vec<u8>,
-    generation: Generation,
-    branch: Branch,
-    /// The resource manager's answer to the operation or vote that it works on.
-    resolution: Option<Resolution>,
+    handlers: Vec<Handler>,
+    members: [Member; MEMBERS],
 }
 
+/// A step of the run, or of the member, with this index.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Step {
-    Arrive(Run),
-    Join(Run),
-    Reply(Run),
-    Receive(Run),
-    Resolve,
-    Restart,
-    Prepare,
-    PrepareByNewLeader,
+    Join(usize),
+    /// The run's reply reaches its caller. A run whose reply is lost merely takes no more steps.
+    Reply(usize),
+    Resolve(usize),
+    Restart(usize),
+    Prepare(usize),
+    PrepareByNewLeader(usize),
 }
 
 fn transaction() -> TransactionId {
-    TransactionId::new(NOW, 1)
+    TransactionId::new(Timestamp::from_unix_ms(1), 1)
 }
 
-fn member() -> ParticipantId {
-    "p1".parse().unwrap()
+fn name(member: usize) -> ParticipantId {
+    format!("p{member}").parse().unwrap()
+}
+
+impl Member {
+    fn started(generation: Generation) -> Self {
+        Self {
+            generation,
+            branch: Branch::unknown(transaction()),
+            working: None,
+            waiting: None,
+        }
+    }
 }
 
 impl State {
-    fn handler(&mut self, run: Run) -> &mut Handler {
-        &mut self.handlers[usize::from(run.call)][usize::from(run.copy)]
+    fn has_restarted(&self) -> bool {
+        self.members
+            .iter()
+            .any(|member| member.generation > Generation(1))
+    }
+
+    /// The member that has promised, and its redo data: its operations, one after another.
+    fn promised(&self) -> Option<(usize, &Bytes)> {
+        let mut members = self.members.iter().enumerate();
+        members.find_map(|(index, member)| match member.branch.phase() {
+            BranchPhase::Promising(promise) => Some((index, &promise.redo)),
+            _ => None,
+        })
+    }
+
+    fn step_branch(&mut self, member: usize, input: BranchInput, caller: Option<usize>) {
+        let at = &mut self.members[member];
+        for effect in at.branch.advance(input, NOW) {
+            let (run, answer) = match effect {
+                BranchEffect::AnswerJoin(answer) => (caller, answer),
+                BranchEffect::AnswerPendingJoin(answer) => (at.waiting.take(), answer),
+                work => {
+                    let redo = match work {
+                        BranchEffect::Join(operation) => operation.as_bytes().to_vec(),
+                        BranchEffect::Extend { redo, operation } => [&redo, operation.as_bytes()].concat(),
+                        BranchEffect::RequestVote { redo } => redo.to_vec(),
+                        _ => continue,
+                    };
+                    (at.working, at.waiting) = (Some(redo.into()), caller);
+                    continue;
+                }
+            };
+            let handler = &mut self.handlers[run.unwrap()];
+            handler.joined += u8::from(answer == JoinAnswer::Joined);
+            handler.is_refused |= matches!(answer, JoinAnswer::Refused { .. } | JoinAnswer::Repeated);
+        }
+    }
+
+    /// The calls that the run has sent may still arrive.
+    fn end(&mut self, run: usize) {
+        self.handlers[run] = Handler {
+            has_ended: true,
+            answered: self.handlers[run].answered,
+            ..Handler::default()
+        };
+    }
+}
+
+struct Calls {
+    runs: Vec<Run>,
+}
+
+impl Calls {
+    /// The application makes these calls.
+    fn new(nested: &'static [Call]) -> Self {
+        let (call, number, caller) = (
+            Call {
+                nested,
+                ..call(0, 0, 1)
+            },
+            Vec::new(),
+            None,
+        );
+        let mut runs = vec![Run { call, number, caller }];
+        let mut index = APPLICATION;
+        while let Some(run) = runs.get(index) {
+            let (nested, outer) = (run.call.nested, run.number.clone());
+            for (position, call) in nested.iter().enumerate() {
+                runs.extend((0..call.copies).map(|_| Run {
+                    call: *call,
+                    number: [&outer[..], &[position as u32 + 1]].concat(),
+                    caller: Some((index, position)),
+                }));
+            }
+            index += 1;
+        }
+        Self { runs }
+    }
+
+    fn number(&self, run: usize) -> CallNumber {
+        self.runs[run].number.clone().try_into().unwrap()
+    }
+
+    fn is_sent(&self, state: &State, run: usize) -> bool {
+        let is_sent = |(caller, position): (usize, usize)| {
+            position <= state.handlers[caller].answered && self.is_sent(state, caller)
+        };
+        self.runs[run].caller.is_none_or(is_sent)
+    }
+
+    fn has_all_replies(&self, state: &State, run: usize) -> bool {
+        state.handlers[run].answered == self.runs[run].call.nested.len()
+    }
+
+    /// The reports on a member that have reached the application.
+    fn reports_on(&self, state: &State, member: usize) -> Vec<Report> {
+        let reports = state.handlers[APPLICATION].reports.iter().copied();
+        let reports = reports.filter(|report| self.runs[report.run].call.member == member);
+        reports.collect()
     }
 
     /// None if the step is not possible.
-    fn apply(&mut self, step: Step) -> Option<()> {
-        let members = Members::from([member()]);
+    fn apply(&self, state: &mut State, step: Step) -> Option<()> {
         match step {
-            Step::Arrive(run) | Step::Join(run) | Step::Reply(run) | Step::Receive(run) => {
-                self.step_handler(run, step)?;
+            Step::Join(run) => self.join(state, run)?,
+            Step::Reply(run) => self.reply(state, run)?,
+            Step::Resolve(member) => {
+                let (redo, result) = (state.members[member].working.take()?, None);
+                state.step_branch(
+                    member,
+                    BranchInput::Resolved(Resolution::Yes { redo, result }),
+                    None,
+                );
             }
-            Step::Resolve => {
-                let resolution = self.resolution.take()?;
-                self.step_branch(BranchInput::Resolved(resolution), None);
-            }
-            Step::Restart if self.generation == Generation(1) => {
-                (self.generation, self.branch) = (Generation(2), Branch::unknown(transaction()));
-                self.resolution = None;
-                for handler in self.handlers.as_flattened_mut() {
-                    if let Handler::Running { .. } | Handler::Waiting { .. } = handler {
-                        *handler = Handler::Ended;
+            Step::Restart(member) => {
+                // A run that has joined nothing yet may be one of the new process.
+                let waiting = state.members[member].waiting;
+                for run in (1..self.runs.len()).filter(|run| self.runs[*run].call.member == member) {
+                    if state.handlers[run].joined > 0 || waiting == Some(run) {
+                        state.end(run);
                     }
                 }
+                state.members[member] = Member::started(Generation(2));
             }
-            Step::Restart => return None,
-            Step::Prepare | Step::PrepareByNewLeader if self.awaited < CALLS || self.receipts.is_empty() => {
-                return None;
-            }
-            Step::Prepare => {
-                let request = CommitRequest::interactive(transaction(), &members, &self.receipts);
-                self.prepare(request.start(DEADLINE));
-            }
-            Step::PrepareByNewLeader => {
-                let hash = RequestHash::of_members(&members);
-                self.prepare(Transaction::adopted(transaction(), hash, members, DEADLINE));
+            Step::Prepare(member) | Step::PrepareByNewLeader(member) => {
+                self.prepare(state, member, step == Step::Prepare(member))?;
             }
         }
         Some(())
     }
 
-    fn step_handler(&mut self, run: Run, step: Step) -> Option<()> {
-        let call = CallNumber::new(run.call.into());
-        match (step, *self.handler(run)) {
-            (Step::Arrive(_), Handler::NotArrived) if run.call <= self.awaited => {
-                let (joined, is_refused) = (0, false);
-                *self.handler(run) = Handler::Running { joined, is_refused };
-            }
-            (Step::Join(_), Handler::Running { joined, .. }) if joined < OPERATIONS => {
-                let request = JoinRequest {
-                    cluster: "test".parse().unwrap(),
-                    operation: Operation::new(run.operation(joined).to_vec()),
-                    id: Some(OperationId {
-                        generation: self.generation,
-                        call,
-                        index: joined.into(),
-                    }),
-                    deadline: DEADLINE,
-                };
-                self.step_branch(BranchInput::Join(request), Some(run));
-            }
-            (Step::Reply(_), Handler::Running { joined, is_refused }) => {
-                let generation = self.generation;
-                *self.handler(run) = match is_refused || run.call < self.awaited {
-                    true => Handler::Ended,
-                    false => Handler::Replied { joined, generation },
-                };
-            }
-            (Step::Receive(_), Handler::Replied { joined, generation }) if run.call == self.awaited => {
-                if joined > 0 {
-                    let receipt = self.receipts.entry(member()).or_insert(Receipt::new(generation));
-                    receipt.calls.insert(call, joined.into());
-                }
-                self.seen
-                    .extend((0..joined).flat_map(|index| run.operation(index)));
-                self.awaited += 1;
-                *self.handler(run) = Handler::Ended;
-            }
-            _ => return None,
-        }
+    fn join(&self, state: &mut State, run: usize) -> Option<()> {
+        let (call, index) = (self.runs[run].call, state.handlers[run].joined);
+        (index < call.operations).then_some(())?;
+        let request = JoinRequest {
+            cluster: "test".parse().unwrap(),
+            operation: Operation::new(vec![run as u8, index]),
+            id: Some(OperationId {
+                generation: state.members[call.member].generation,
+                call: self.number(run),
+                index: index.into(),
+            }),
+            deadline: DEADLINE,
+        };
+        state.step_branch(call.member, BranchInput::Join(request), Some(run));
         Some(())
     }
 
-    fn prepare(&mut self, (started, effects): (Transaction, Vec<TransactionEffect>)) {
-        for effect in effects {
-            let TransactionEffect::Prepare {
-                operation, receipt, ..
-            } = effect
-            else {
-                unreachable!("a transaction starts with Prepares only");
-            };
-            let request = PrepareRequest {
+    fn reply(&self, state: &mut State, run: usize) -> Option<()> {
+        let (caller, position) = self.runs[run].caller?;
+        let (handler, receiver) = (state.handlers[run].clone(), &state.handlers[caller]);
+        let is_awaited = receiver.answered == position && !receiver.has_ended;
+        (is_awaited && !handler.is_refused && self.has_all_replies(state, run)).then_some(())?;
+        let own = Report {
+            run,
+            operations: handler.joined,
+            generation: state.members[self.runs[run].call.member].generation,
+        };
+        let receiver = &mut state.handlers[caller];
+        receiver.reports.extend((handler.joined > 0).then_some(own));
+        receiver.reports.extend(handler.reports);
+        receiver.answered += 1;
+        state.end(run);
+        Some(())
+    }
+
+    fn prepare(&self, state: &mut State, member: usize, has_receipts: bool) -> Option<()> {
+        let mut receipts = Receipts::new();
+        for report in &state.handlers[APPLICATION].reports {
+            let receipt = receipts.entry(name(self.runs[report.run].call.member));
+            let receipt = receipt.or_insert(Receipt::new(report.generation));
+            receipt
+                .calls
+                .insert(self.number(report.run), report.operations.into());
+        }
+        receipts.get(&name(member))?;
+        let members: Members = receipts.keys().cloned().collect();
+        let (started, effects) = match has_receipts {
+            true => CommitRequest::interactive(transaction(), &members, &receipts).start(DEADLINE),
+            false => Transaction::adopted(
+                transaction(),
+                RequestHash::of_members(&members),
+                members,
+                DEADLINE,
+            ),
+        };
+        let request = effects.into_iter().find_map(|effect| match effect {
+            TransactionEffect::Prepare {
+                participant,
+                operation,
+                receipt,
+            } if participant == name(member) => Some(PrepareRequest {
                 cluster: "test".parse().unwrap(),
                 members: started.members().clone(),
                 request_hash: started.request_hash(),
                 operation,
                 receipt,
                 deadline: DEADLINE,
-            };
-            self.step_branch(BranchInput::Prepare(request), None);
-        }
-    }
-
-    fn step_branch(&mut self, input: BranchInput, caller: Option<Run>) {
-        for effect in self.branch.advance(input, NOW) {
-            match effect {
-                BranchEffect::Join(operation) => self.start_work(caller, operation.as_bytes().to_vec()),
-                BranchEffect::Extend { redo, operation } => {
-                    self.start_work(caller, [&redo, operation.as_bytes()].concat());
-                }
-                BranchEffect::RequestVote { redo } => self.start_work(None, redo.to_vec()),
-                BranchEffect::AnswerJoin(answer) => self.answer(caller.unwrap(), &answer),
-                BranchEffect::AnswerPendingJoin(answer) => {
-                    let waiting =
-                        Run::all().find(|run| matches!(self.handler(*run), Handler::Waiting { .. }));
-                    self.answer(waiting.unwrap(), &answer);
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn start_work(&mut self, caller: Option<Run>, redo: Vec<u8>) {
-        self.resolution = Some(Resolution::Yes {
-            redo: redo.into(),
-            result: None,
-        });
-        if let Some(run) = caller
-            && let Handler::Running { joined, is_refused } = *self.handler(run)
-        {
-            *self.handler(run) = Handler::Waiting { joined, is_refused };
-        }
-    }
-
-    fn answer(&mut self, run: Run, answer: &JoinAnswer) {
-        let (Handler::Running { joined, is_refused } | Handler::Waiting { joined, is_refused }) =
-            *self.handler(run)
-        else {
-            unreachable!("only a live handler joins");
-        };
-        *self.handler(run) = Handler::Running {
-            joined: joined + u8::from(*answer == JoinAnswer::Joined),
-            is_refused: is_refused || matches!(answer, JoinAnswer::Refused { .. } | JoinAnswer::Repeated),
-        };
-    }
-
-    fn promised(&self) -> Option<&Bytes> {
-        match self.branch.phase() {
-            BranchPhase::Promising(promise) => Some(&promise.redo),
+            }),
             _ => None,
-        }
+        });
+        state.step_branch(member, BranchInput::Prepare(request.unwrap()), None);
+        Some(())
     }
 
-    fn holds_each_operation_once(&self) -> bool {
-        let BranchPhase::Joined {
-            work: Work::Held { redo },
-            ..
-        } = self.branch.phase()
-        else {
-            return true;
-        };
-        let mut held = BTreeSet::new();
-        redo.chunks(3).all(|operation| held.insert(&operation[..2]))
+    fn holds_each_operation_once(&self, state: &State) -> bool {
+        state.members.iter().all(|member| {
+            let BranchPhase::Joined {
+                work: Work::Held { redo },
+                ..
+            } = member.branch.phase()
+            else {
+                return true;
+            };
+            let mut held = BTreeSet::new();
+            let mut operations = redo.chunks(2);
+            operations.all(|one| held.insert((&self.runs[usize::from(one[0])].number, one[1])))
+        })
     }
 
-    fn has_repeated_every_call(&self) -> bool {
-        !self.handlers.as_flattened().contains(&Handler::NotArrived)
+    fn promises_what_was_seen(&self, state: &State) -> bool {
+        state.promised().is_none_or(|(member, redo)| {
+            let operations =
+                |report: Report| (0..report.operations).flat_map(move |index| [report.run as u8, index]);
+            let seen = self.reports_on(state, member).into_iter().flat_map(operations);
+            seen.eq(redo.iter().copied())
+        })
+    }
+
+    /// Whether the member of the last and deepest call has promised all that its calls can join, although a
+    /// copy was refused.
+    fn promises_all_despite_copies(&self, state: &State) -> bool {
+        let member = self.runs[self.runs.len() - 1].call.member;
+        let runs = self.runs.iter().filter(|run| run.call.member == member);
+        let calls: BTreeSet<_> = runs.map(|run| (&run.number, run.call.operations)).collect();
+        let operations: usize = calls.iter().map(|(_, operations)| usize::from(*operations)).sum();
+        state.handlers.iter().any(|handler| handler.is_refused)
+            && state
+                .promised()
+                .is_some_and(|(at, redo)| at == member && redo.len() == 2 * operations)
     }
 }
-
-struct Calls;
 
 impl Model for Calls {
     type State = State;
@@ -277,68 +365,104 @@ impl Model for Calls {
 
     fn init_states(&self) -> Vec<State> {
         vec![State {
-            handlers: [[Handler::NotArrived; COPIES as usize]; CALLS as usize],
-            awaited: 0,
-            receipts: Receipts::new(),
-            seen: Vec::new(),
-            generation: Generation(1),
-            branch: Branch::unknown(transaction()),
-            resolution: None,
+            handlers: vec![Handler::default(); self.runs.len()],
+            members: std::array::from_fn(|_| Member::started(Generation(1))),
         }]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        if state.promised().is_none() {
-            steps.extend([
-                Step::Resolve,
-                Step::Restart,
-                Step::Prepare,
-                Step::PrepareByNewLeader,
-            ]);
-            for step in [Step::Arrive, Step::Join, Step::Reply, Step::Receive] {
-                steps.extend(Run::all().map(step));
+        if state.promised().is_some() {
+            return;
+        }
+        for member in 0..MEMBERS {
+            steps.push(Step::Resolve(member));
+            if !state.has_restarted() {
+                steps.push(Step::Restart(member));
+            }
+            if self.has_all_replies(state, APPLICATION) {
+                steps.extend([Step::Prepare(member), Step::PrepareByNewLeader(member)]);
+            }
+        }
+        for run in 1..self.runs.len() {
+            let is_waiting = state.members[self.runs[run].call.member].waiting == Some(run);
+            if self.is_sent(state, run) && !is_waiting && !state.handlers[run].has_ended {
+                steps.extend([Step::Join(run), Step::Reply(run)]);
             }
         }
     }
 
     fn next_state(&self, before: &State, step: Step) -> Option<State> {
         let mut state = before.clone();
-        state.apply(step)?;
+        self.apply(&mut state, step)?;
         (state != *before).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("a copy of a call has no further effect", |_, state: &State| {
-                state.holds_each_operation_once()
-            }),
+            Property::always(
+                "a copy of a call has no further effect",
+                Self::holds_each_operation_once,
+            ),
             Property::always(
                 "a promise is the work that the application saw",
-                |_, state: &State| state.promised().is_none_or(|redo| *redo == state.seen),
+                Self::promises_what_was_seen,
             ),
-            Property::sometimes("all work is promised despite copies", |_, state: &State| {
-                let is_whole = state.seen.len() == usize::from(CALLS * OPERATIONS * 3);
-                state.promised().is_some() && is_whole && state.has_repeated_every_call()
-            }),
+            Property::sometimes(
+                "all work is promised despite copies",
+                Self::promises_all_despite_copies,
+            ),
             Property::sometimes("work is promised after a restart", |_, state: &State| {
-                state.promised().is_some() && state.generation == Generation(2)
+                state
+                    .promised()
+                    .is_some_and(|(member, _)| state.members[member].generation > Generation(1))
             }),
         ]
     }
 }
 
+/// A call whose handler makes no calls.
+const fn call(member: usize, operations: u8, copies: u8) -> Call {
+    Call {
+        member,
+        operations,
+        copies,
+        nested: &[],
+    }
+}
+
 #[test]
 fn a_branch_promises_exactly_the_calls_that_the_application_saw() {
-    crate::selected_mutant::plant();
-    let checker = Calls.checker().finish_when(HasDiscoveries::AnyFailures);
-    let checker = checker.spawn_bfs().join();
-    crate::print_uncaptured(&format!("model calls: {} states", checker.unique_state_count()));
-    for property in Calls.properties() {
-        if property.expectation.discovery_is_failure()
-            && let Some(path) = checker.discovery(property.name)
-        {
-            panic!("\"{}\" is broken by {:?}", property.name, path.into_actions());
-        }
+    const CALLS: &[Call] = &[call(0, 2, 2), call(0, 2, 2)];
+    crate::explore("calls", Calls::new(CALLS));
+}
+
+#[test]
+fn a_branch_promises_exactly_the_nested_calls_of_the_runs_that_the_application_saw() {
+    const REPEATED: &[Call] = &[Call {
+        nested: &[call(1, 1, 2)],
+        ..call(0, 1, 2)
+    }];
+    const TWO_INNER: &[Call] = &[Call {
+        nested: &[call(1, 1, 1), call(1, 1, 1)],
+        ..call(0, 1, 2)
+    }];
+    // The first service is no participant, and the last one is also called directly.
+    const MIDDLE: &[Call] = &[Call {
+        nested: &[call(1, 1, 1)],
+        ..call(0, 1, 1)
+    }];
+    const THREE_DEEP: &[Call] = &[
+        Call {
+            nested: MIDDLE,
+            ..call(0, 0, 2)
+        },
+        call(1, 1, 1),
+    ];
+    for (name, calls) in [
+        ("repeated", REPEATED),
+        ("two inner", TWO_INNER),
+        ("three deep", THREE_DEEP),
+    ] {
+        crate::explore(&format!("nested calls, {name}"), Calls::new(calls));
     }
-    checker.assert_properties();
 }

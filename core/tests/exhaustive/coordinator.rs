@@ -220,6 +220,7 @@ impl State {
             Message::Voted {
                 request,
                 vote,
+                run,
                 witness,
             } => {
                 let hash = model.names.hash(Some(request));
@@ -231,11 +232,9 @@ impl State {
                     return;
                 }
                 let vote = match vote {
-                    MemberVote::Yes => Vote::Yes,
+                    MemberVote::Yes => Vote::promising(model.output(run)),
                     MemberVote::ReadOnly => Vote::ReadOnly,
-                    MemberVote::No => Vote::No {
-                        reason: String::new().into(),
-                    },
+                    MemberVote::No => model.reason(run).into(),
                 };
                 TransactionInput::Voted {
                     participant,
@@ -380,6 +379,7 @@ impl State {
             commit: record.decision.is_commit(),
             request,
             recipients: model.names.bits(&record.unacknowledged),
+            runs: model.runs_in(record),
         };
         if let Some(first) = self.facts.decided.get(&transaction) {
             if (first.commit, first.request) != (outcome.commit, outcome.request) {
@@ -409,12 +409,14 @@ impl State {
             Decision::Commit => true,
             Decision::Abort(AbortReason::VotedNo { participant, .. }) => {
                 let member = model.names.number_of(participant);
-                request.is_some_and(|request| self.has_voted(member, request, MemberVote::No))
+                let has_refused = |request| self.has_voted(member, request, MemberVote::No);
+                request.is_some_and(has_refused) || self.has_too_large_results(model)
             }
             Decision::Abort(AbortReason::DeadlinePassed { .. }) => model.scope.deadlines,
             Decision::Abort(AbortReason::Requested) => model.scope.abort_requests,
             Decision::Abort(AbortReason::Presumed) => false,
         };
+        self.check_recorded_outputs(transaction, outcome);
         if !caused {
             self.record_violation(Rule::TakeoverAdopts, "an abort without a cause");
         }

@@ -2,7 +2,7 @@
 
 use unanimo_core::table::Witness;
 
-/// The vote of a member. The reason of a No is left out, because nothing depends on it.
+/// The vote of a member. Its result or reason is left out: see [`outputs`](super::outputs).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum MemberVote {
     Yes,
@@ -39,6 +39,8 @@ pub(crate) enum Message {
     Voted {
         request: u8,
         vote: MemberVote,
+        /// The run of the operation whose result or refusal the vote has.
+        run: Option<u8>,
         witness: Option<Witness>,
     },
     /// Sent instead of a vote if the transaction is closed at the member.

@@ -8,10 +8,12 @@
 //! records it in [`rule::Facts`].
 
 mod administrator;
+mod attempts;
 mod calls;
 mod coordinator;
 mod message;
 mod names;
+mod outputs;
 mod participant;
 mod properties;
 mod rule;

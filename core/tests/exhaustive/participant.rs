@@ -1,6 +1,7 @@
 //! A participant: the driver around [`Branch`], its disk, and its resource manager.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::once;
 
 use bytes::Bytes;
 use unanimo_core::participant::{
@@ -328,24 +329,24 @@ impl State {
             facts.visible.insert((member, transaction));
             return self.send_notices(model, member, transaction);
         }
+        let run = matches!(work, Work::Prepare(_)).then(|| self.count_run(model, member, transaction));
+        let run = run.flatten();
         let changed = self.member_mut(member);
         changed.work.remove(&(transaction, work));
         changed.unsynced.remove(&transaction);
         let input = match (work, end) {
             (Work::Prepare(request), WorkResult::Answered(MemberVote::Yes) | WorkResult::LateYes) => {
                 changed.holds.insert(transaction);
-                let redo = Bytes::from(vec![request]);
-                BranchInput::Resolved(Resolution::Yes { redo, result: None })
+                let (redo, result) = (Bytes::from_iter(once(request).chain(run)), model.output(run));
+                BranchInput::Resolved(Resolution::Yes { redo, result })
             }
             (Work::Prepare(_), WorkResult::Answered(MemberVote::ReadOnly)) => {
                 BranchInput::Resolved(Resolution::ReadOnly)
             }
             (Work::Prepare(_), WorkResult::Answered(MemberVote::No)) => {
                 changed.known_aborts.insert(transaction);
-                let reason = String::new();
-                BranchInput::Resolved(Resolution::No {
-                    reason: reason.into(),
-                })
+                let reason = model.reason(run);
+                BranchInput::Resolved(Resolution::No { reason })
             }
             (Work::Commit(request), WorkResult::Applied) => {
                 self.commit(model, member, transaction, request);
@@ -725,6 +726,7 @@ impl State {
                     if !first || changed.has_committed(model.names.id(transaction)) {
                         self.record_violation(Rule::Once, "duplicate commit call to the resource manager");
                     }
+                    self.check_committed_run(model, member, transaction, redo.get(1).copied());
                 }
                 BranchEffect::Abort { .. } => _ = changed.work.insert((transaction, Work::Abort)),
                 BranchEffect::RecordUnforced(record) => changed.tail.push(record),
@@ -821,6 +823,7 @@ impl State {
         let witness = vote_witness(vote, from.promised_at(model.names.id(transaction)), from.start());
         // In scopes that do not check generations, positions would only enlarge the state space.
         let witness = witness.filter(|_| model.scope.generations);
+        let run = self.run_in_vote(model, vote);
         let vote = match vote {
             Vote::Yes | Vote::YesWith(_) => MemberVote::Yes,
             Vote::ReadOnly => MemberVote::ReadOnly,
@@ -834,6 +837,7 @@ impl State {
             message: Message::Voted {
                 request,
                 vote,
+                run,
                 witness,
             },
         });

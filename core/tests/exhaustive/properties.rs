@@ -8,14 +8,14 @@ use unanimo_core::{Branch, BranchPhase, Finish, Members, TransactionPhase};
 use super::Protocol;
 use super::message::{MemberVote, Message};
 use super::names::MEMBERS;
-use super::rule::Rule;
+use super::rule::{Outcome, Rule};
 use super::scope::{LeaderChange, Scope};
 use super::state::State;
 
 type Check = fn(&Protocol, &State) -> bool;
 
 /// Rules, by the names of `docs/internals/protocol.md`.
-const ALWAYS: [(&str, Check); 17] = [
+const ALWAYS: [(&str, Check); 18] = [
     ("R1 one decision", |model, state| {
         is_unbroken(state, Rule::OneDecision) && one_decision(model, state)
     }),
@@ -51,6 +51,9 @@ const ALWAYS: [(&str, Check); 17] = [
     }),
     ("atomicity", |_, state| is_unbroken(state, Rule::Atomicity)),
     ("validity", |_, state| is_unbroken(state, Rule::Validity)),
+    ("results and refusals", |model, state| {
+        is_unbroken(state, Rule::Outputs) && state.records_keep_their_outputs(model)
+    }),
     ("outcome queries", queries_match_decisions),
     ("everything ends", everything_ends),
 ];
@@ -110,6 +113,19 @@ pub(crate) fn of(scope: &Scope) -> Vec<Property<Protocol>> {
         properties.push(Property::sometimes(
             "answered before the commit is durable",
             answered_before_durable,
+        ));
+    }
+    let may_rerun = scope.old_copies > 0 || (!scope.instant_sync && scope.crashes + scope.lost_processes > 0);
+    if scope.output_bytes > 0 && may_rerun {
+        properties.push(Property::sometimes(
+            "decided by the output of a rerun",
+            |model, state: &State| {
+                let is_rerun = |first: &Outcome| match state.has_too_large_results(model) {
+                    true => !first.commit,
+                    false => first.runs.contains(&Some(2)),
+                };
+                state.facts.decided.values().any(is_rerun)
+            },
         ));
     }
     if scope.old_copies > 0 {

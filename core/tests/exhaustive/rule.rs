@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::names::MEMBERS;
+
 /// The rules of `docs/internals/protocol.md` that are checked at each step. R7 and R11 are checked on states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Rule {
@@ -17,6 +19,7 @@ pub(crate) enum Rule {
     Validity,
     NoAlarm,
     Succession,
+    Outputs,
 }
 
 /// History variables: facts about the path to a state that the state itself does not contain.
@@ -26,6 +29,8 @@ pub(crate) struct Facts {
     pub(crate) decided: BTreeMap<u8, Outcome>,
     /// The commits that were visible before they were durable, as member and transaction.
     pub(crate) visible: BTreeSet<(u8, u8)>,
+    /// How often each member has run the operation of each transaction, in scopes with outputs.
+    pub(crate) runs: BTreeMap<(u8, u8), u8>,
     /// The violations on the path.
     pub(crate) broken: BTreeMap<Rule, &'static str>,
 }
@@ -38,6 +43,8 @@ pub(crate) struct Outcome {
     pub(crate) request: Option<u8>,
     /// The members (as bits) that must acknowledge it.
     pub(crate) recipients: u8,
+    /// For each member, the run whose result or refusal the decision has.
+    pub(crate) runs: [Option<u8>; MEMBERS],
 }
 
 impl Outcome {

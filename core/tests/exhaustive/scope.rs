@@ -57,6 +57,9 @@ pub(crate) struct Scope {
     pub(crate) rollbacks: u8,
     /// Whether a copy of a running participant's data tries to register.
     pub(crate) live_copies: bool,
+    /// The size of the result or typed refusal of an operation's first run, or 0 for none. Each rerun gives
+    /// another value, which is a byte longer.
+    pub(crate) output_bytes: usize,
 }
 
 impl Scope {
@@ -84,6 +87,7 @@ impl Scope {
             notices: false,
             rollbacks: 0,
             live_copies: false,
+            output_bytes: 0,
         }
     }
 

@@ -82,7 +82,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // No run can find this bug, because no workload uses holds (reservations made before a transaction).
         Mutant::M36 => vec![Detector::test("unanimo-core", "holds", "")],
         // Runs have no proxy that repeats the application's calls.
-        Mutant::M37 | Mutant::M38 => vec![Detector::test("unanimo-core", "model", "calls::")],
+        Mutant::M37 | Mutant::M38 | Mutant::M47 => vec![Detector::test("unanimo-core", "model", "calls::")],
         // No run can find these bugs, because the tap in front of each store passes on no notices.
         Mutant::M39 | Mutant::M40 => vec![Detector::test("unanimo-core", "model", "the_rules_hold")],
         // No run rolls a promise back by hand, and the checkers accept either copy as the participant.
