@@ -115,6 +115,8 @@ counted! {
     OverloadedParticipantRefused "overloaded_participant_refused";
     DeliveryParked "delivery_parked";
     InteractiveCommitted "interactive_committed";
+    NestedCommitted "nested_committed";
+    RepeatedCallRefused "repeated_call_refused";
     JoinedWorkExpired "joined_work_expired";
     JoinedWorkLostInACrash "joined_work_lost_in_a_crash";
     AbortRecordedWithoutMembers "abort_recorded_without_members";

@@ -4,16 +4,16 @@ use std::rc::Rc;
 
 use unanimo_core::attempt::{NextAttempt, Standing};
 use unanimo_core::{
-    BranchInput, CallEnd, Decision, EarlierCall, Generation, JoinAnswer, JoinRequest, LastRefusal, Members,
-    Operation, Reach, RequestHash, Timestamp, TransactionId,
+    BranchInput, CallEnd, CallNumber, Decision, EarlierCall, Generation, JoinAnswer, JoinRequest,
+    LastRefusal, Members, Operation, OperationId, Reach, Receipts, RequestHash, Timestamp, TransactionId,
 };
 
 use crate::counters::Sometimes;
 use crate::event::{Conclusion, Event};
 use crate::message::{CoordinatorReply, CoordinatorRequest, Message, RefusalReason, Reply};
-use crate::node::Node;
+use crate::node::{Node, participant_index};
 use crate::rng::Rng;
-use crate::schedule::{MS, Move, RequestKind, Time, Work};
+use crate::schedule::{MS, Move, RequestKind, Time, Work, moves_line};
 use crate::state::{Initiator, Stage};
 use crate::world::{EPOCH_MS, Timer, World};
 
@@ -134,8 +134,9 @@ impl World {
         let (stage, node, id) = (initiator.stage, initiator.node, initiator.id);
         let request = match (stage, &work.kind, id) {
             (Stage::Beginning, ..) => CoordinatorRequest::Begin,
-            (Stage::Joining(which), RequestKind::Interactive { moves, .. }, Some(id)) => {
-                return self.call_participant(node_index, call, id, moves[which]);
+            (Stage::Joining(which), RequestKind::Interactive { moves, is_nested, .. }, Some(id)) => {
+                let behind = is_nested.then(|| &moves[1..]);
+                return self.call_participant(node_index, call, id, moves[which], behind);
             }
             (Stage::Requesting, RequestKind::Submit { key, .. }, Some(transaction)) => {
                 let Some(request) = initiator.request.clone() else {
@@ -149,8 +150,13 @@ impl World {
                 }
             }
             (Stage::Requesting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
+                let receipts = Rc::clone(&initiator.receipts);
                 let members = Rc::new(self.members_of(moves.iter().map(|(member, _)| *member)));
-                CoordinatorRequest::Commit { transaction, members }
+                CoordinatorRequest::Commit {
+                    transaction,
+                    members,
+                    receipts,
+                }
             }
             (Stage::Aborting, RequestKind::Interactive { moves, .. }, Some(transaction)) => {
                 let members = Rc::new(self.members_of(moves.iter().map(|(member, _)| *member)));
@@ -171,20 +177,26 @@ impl World {
         self.set_timer(me, self.knobs.call_ms * MS, Timer::CallTimedOut { call });
     }
 
-    /// The application's own call to a service.
+    /// The application's own call to a service. A nested call has a number, and the moves `behind` it.
     fn call_participant(
         &mut self,
         node_index: usize,
         call: u64,
         transaction: TransactionId,
         (member, what): (u8, Move),
+        behind: Option<&[(u8, Move)]>,
     ) {
         let me = Node::Initiator(node_index as u16);
         let left = self.initiators[node_index].deadline.saturating_sub(self.now);
         let request = JoinRequest {
             cluster: self.cluster.clone(),
-            operation: Operation::new(what.to_string().into_bytes()),
-            id: None,
+            operation: Operation::new(format!("{what}{}", moves_line(behind.unwrap_or_default()))),
+            // The receiver fills in its generation.
+            id: behind.map(|_| OperationId {
+                generation: Generation::default(),
+                call: CallNumber::new(1),
+                index: 0,
+            }),
             deadline: Timestamp::default(),
         };
         let message = Message::Input {
@@ -223,6 +235,11 @@ impl World {
                 reply: Reply::Joined(answer),
                 ..
             } if self.initiators[node_index].call == call => self.handle_join_reply(node_index, answer),
+            Message::Replied {
+                call,
+                reply: Reply::Reported(receipts),
+                ..
+            } if self.initiators[node_index].call == call => self.handle_reports(node_index, receipts),
             Message::Answered { .. } | Message::Replied { .. } => {}
             other => unreachable!("unexpected message to an initiator: {other:?}"),
         }
@@ -276,7 +293,7 @@ impl World {
 
     fn handle_join_reply(&mut self, node_index: usize, answer: Option<(Generation, JoinAnswer)>) {
         let work = self.work(node_index);
-        let RequestKind::Interactive { moves, aborts } = &work.kind else {
+        let RequestKind::Interactive { moves, aborts, .. } = &work.kind else {
             return;
         };
         let Stage::Joining(which) = self.initiators[node_index].stage else {
@@ -296,6 +313,27 @@ impl World {
             (true, _) => Stage::Joining(next),
             (false, false) => Stage::Requesting,
             (false, true) => Stage::Aborting,
+        };
+        self.attempt(node_index);
+    }
+
+    /// Continues after the only call of a nested transaction.
+    fn handle_reports(&mut self, node_index: usize, receipts: Receipts) {
+        let aborts = matches!(
+            self.work(node_index).kind,
+            RequestKind::Interactive { aborts: true, .. }
+        );
+        let initiator = &mut self.initiators[node_index];
+        for (member, receipt) in &receipts {
+            initiator
+                .joined
+                .insert(participant_index(member) as u8, receipt.generation);
+        }
+        initiator.receipts = Rc::new(receipts);
+        initiator.stage = if aborts {
+            Stage::Aborting
+        } else {
+            Stage::Requesting
         };
         self.attempt(node_index);
     }
@@ -377,8 +415,12 @@ impl World {
             _ if asked_again => self.observer.sometimes(Sometimes::UnknownOutcomeRetried),
             _ => {}
         }
-        if matches!(work.kind, RequestKind::Interactive { .. }) && conclusion == Conclusion::Committed {
-            self.observer.sometimes(Sometimes::InteractiveCommitted);
+        if let (RequestKind::Interactive { is_nested, .. }, Conclusion::Committed) = (&work.kind, &conclusion)
+        {
+            self.observer.sometimes(match is_nested {
+                true => Sometimes::NestedCommitted,
+                false => Sometimes::InteractiveCommitted,
+            });
         }
         let since = self.initiators[node_index].since;
         self.observer.record_event(&Event::Concluded {
@@ -436,6 +478,7 @@ impl World {
             request: ended.request.clone(),
             after: ended.after,
             joined: ended.joined.clone(),
+            receipts: Rc::clone(&ended.receipts),
             ..Initiator::new(&work)
         };
         self.initiators.push(repeated);

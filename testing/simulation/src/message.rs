@@ -8,8 +8,8 @@ use unanimo_core::coordinator::Refusal;
 use unanimo_core::registration::{RegistrationPurpose, RegistrationReply};
 use unanimo_core::table::{Command, Witness};
 use unanimo_core::{
-    BranchInput, Decision, Generation, JoinAnswer, Members, Request, RequestHash, Results, Timestamp,
-    TransactionId, Vote,
+    BranchInput, Decision, Generation, JoinAnswer, Members, Receipts, Request, RequestHash, Results,
+    Timestamp, TransactionId, Vote,
 };
 
 use crate::idempotency_key::Key;
@@ -45,6 +45,7 @@ pub(crate) enum CoordinatorRequest {
     Commit {
         transaction: TransactionId,
         members: Rc<Members>,
+        receipts: Rc<Receipts>,
     },
     Abort {
         transaction: TransactionId,
@@ -161,6 +162,8 @@ pub(crate) enum InquiryAnswer {
 pub(crate) enum Reply {
     /// None if the participant refused the Join before it reached a branch, so nothing has changed.
     Joined(Option<(Generation, JoinAnswer)>),
+    /// A numbered call has joined this work, at its receiver and at the services behind that.
+    Reported(Receipts),
     Voted(Vote, Option<Witness>),
     /// The acknowledgement of a Commit carries the end position of the journal.
     Acknowledged(Option<Witness>),
@@ -254,7 +257,7 @@ impl Message {
                 _ => 6,
             },
             Self::Replied { reply, .. } => match reply {
-                Reply::Joined(_) => 3,
+                Reply::Joined(_) | Reply::Reported(_) => 3,
                 Reply::Voted(..) => 5,
                 Reply::Acknowledged(_) => 7,
                 Reply::Refused { .. } => 8,
@@ -291,12 +294,14 @@ impl Message {
         }
     }
 
-    /// Whether the message may be lost but neither duplicated nor replayed. The application sends each of its
-    /// own calls once. (`docs/reference/interactive.md`, "Calls that arrive twice", covers a proxy that
-    /// retries one.)
+    /// Whether the message may be lost but neither duplicated nor replayed. That holds for the application's
+    /// calls without numbers, whose copies a branch could not recognise.
     pub(crate) fn is_sent_once(&self) -> bool {
-        let is_joining = |input: &BranchInput| matches!(input, BranchInput::Join(_));
-        matches!(self, Self::Input { input, .. } if is_joining(input))
+        matches!(self, Self::Input { input: BranchInput::Join(request), .. } if request.id.is_none())
+    }
+
+    pub(crate) fn is_numbered_call(&self) -> bool {
+        matches!(self, Self::Input { input: BranchInput::Join(request), .. } if request.id.is_some())
     }
 }
 

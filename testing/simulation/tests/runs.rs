@@ -38,6 +38,7 @@ fn the_rules_hold_and_transactions_commit_and_abort() {
         "tombstone_refused_a_prepare",
         "renewal_overtaken",
         "key_passed",
+        "nested_committed",
     ] {
         assert!(counters[counter] > 0, "{counter}: {counters:?}");
     }
@@ -177,6 +178,8 @@ fn a_retry_after_a_lost_result_gets_the_same_outcome() {
         ("submit-with-key 1+", "Committed"),
         ("interactive", "Committed"),
         ("interactive-abort", "Aborted"),
+        ("nested", "Committed"),
+        ("nested-abort", "Aborted"),
     ] {
         let script = format!("seed 1\nknob lost_results 1000\nwork 2000 t1 c1 3000 {call} p1=-1 p2=+1\n");
         let (broken, transcript) = replay(&script).unwrap();

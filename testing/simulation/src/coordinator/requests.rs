@@ -129,9 +129,12 @@ impl World {
                     }
                 }
             }
-            CoordinatorRequest::Commit { transaction, members } => {
-                let receipts = unanimo_core::Receipts::new();
-                let request = CommitRequest::interactive(*transaction, members, &receipts);
+            CoordinatorRequest::Commit {
+                transaction,
+                members,
+                receipts,
+            } => {
+                let request = CommitRequest::interactive(*transaction, members, receipts);
                 self.join_or_start(node_index, &request, freshness)?
             }
             CoordinatorRequest::Abort { transaction, members } => {

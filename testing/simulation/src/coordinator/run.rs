@@ -233,12 +233,14 @@ impl World {
                 return true;
             }
             let input = match &call.effect {
-                TransactionEffect::Prepare { operation, .. } => BranchInput::Prepare(PrepareRequest {
+                TransactionEffect::Prepare {
+                    operation, receipt, ..
+                } => BranchInput::Prepare(PrepareRequest {
                     cluster: cluster.clone(),
                     members: found.transaction.members().clone(),
                     request_hash,
                     operation: operation.clone(),
-                    receipt: None,
+                    receipt: receipt.clone(),
                     deadline: Timestamp::default(),
                 }),
                 _ if is_full && call.attempts > 0 => {

@@ -40,7 +40,9 @@ impl fmt::Display for MessageLine<'_> {
                     })
                 }
                 CoordinatorRequest::Begin => f.write_str("Begin"),
-                CoordinatorRequest::Commit { transaction, members } => {
+                CoordinatorRequest::Commit {
+                    transaction, members, ..
+                } => {
                     write!(f, "Commit t{} {members:?}", names.number(*transaction))
                 }
                 CoordinatorRequest::Abort { transaction, members } => {
@@ -99,7 +101,8 @@ impl fmt::Display for MessageLine<'_> {
                             "Join t{} {}",
                             names.number(*transaction),
                             text(&join.operation)
-                        )
+                        )?;
+                        join.id.iter().try_for_each(|id| write!(f, " #{}", id.call))
                     }
                     BranchInput::Prepare(prepare) => {
                         let operation = prepare.operation.as_ref();
@@ -119,6 +122,15 @@ impl fmt::Display for MessageLine<'_> {
                 let request = r(transaction, request_hash);
                 match reply {
                     Reply::Joined(answer) => write!(f, "Joined t{} {answer:?}", names.number(*transaction)),
+                    Reply::Reported(receipts) => {
+                        write!(f, "Joined t{}", names.number(*transaction))?;
+                        receipts.iter().try_for_each(|(member, receipt)| {
+                            receipt
+                                .calls
+                                .keys()
+                                .try_for_each(|call| write!(f, " {member}#{call}"))
+                        })
+                    }
                     Reply::Voted(vote, witness) => {
                         write!(f, "Voted {request} {vote}")?;
                         write_witness(f, witness.as_ref())

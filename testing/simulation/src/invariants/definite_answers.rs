@@ -144,9 +144,9 @@ impl DefiniteAnswers {
                 key,
                 ..
             } => (*transaction, request.hash(), key.map(Key::owned)),
-            CoordinatorRequest::Commit { transaction, members } => {
-                (*transaction, RequestHash::of_members(members), None)
-            }
+            CoordinatorRequest::Commit {
+                transaction, members, ..
+            } => (*transaction, RequestHash::of_members(members), None),
             CoordinatorRequest::Begin
             | CoordinatorRequest::Abort { .. }
             | CoordinatorRequest::Outcome { .. }

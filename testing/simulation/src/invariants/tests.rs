@@ -709,7 +709,11 @@ fn definite() {
 /// An initiator's commit request.
 fn commit_call(initiator: u16, call: u64, transaction: TransactionId) -> (Node, Message) {
     let members = Rc::new(members());
-    let request = CoordinatorRequest::Commit { transaction, members };
+    let request = CoordinatorRequest::Commit {
+        transaction,
+        members,
+        receipts: Rc::default(),
+    };
     (Node::Initiator(initiator), Message::Call { call, request })
 }
 

@@ -103,6 +103,9 @@ impl World {
         caller: BranchCaller,
         reply: Reply,
     ) {
+        if self.participants[node_index].handlers.contains_key(&caller.call) {
+            return self.end_handler(node_index, transaction, caller.call, reply);
+        }
         let message = Message::Replied {
             transaction,
             request_hash: caller.request_hash,

@@ -8,6 +8,7 @@
 mod branches;
 mod disk;
 mod effects;
+mod handlers;
 mod inquiry;
 mod recovery;
 
@@ -42,6 +43,15 @@ impl World {
                 // Ignores refusals and stale replies, because timers retry registrations and inquiries.
                 _ => {}
             },
+            Message::Replied {
+                transaction,
+                call,
+                reply,
+                ..
+            } => {
+                self.handle_nested_reply(node_index, transaction, call, reply);
+            }
+            message if message.is_numbered_call() => self.start_handler(node_index, sender, message),
             message => self.receive_input(node_index, sender, message),
         }
     }

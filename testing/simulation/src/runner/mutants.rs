@@ -4,12 +4,12 @@ use std::error::Error;
 
 /// The mutants of the protocol. Omitted are those in code that the simulator replaces or lacks: M2, M20 and
 /// M26 (the journal), M9 to M11, M24, M28 and M34 (Raft), M30 (faults of real processes), M32 and M33 (a
-/// node's tasks and its log), M36 (holds in databases), M37, M38 and M47 (numbered calls), and M41 and M42
-/// (an administrator's slips). M27 (backoff) is left to unit tests.
+/// node's tasks and its log), M36 (holds in databases), and M41 and M42 (an administrator's slips). M27
+/// (backoff) is left to unit tests.
 #[cfg(feature = "mutants")]
-const PROTOCOL_MUTANTS: [&str; 26] = [
+const PROTOCOL_MUTANTS: [&str; 29] = [
     "M1", "M3", "M4", "M5", "M6", "M7", "M8", "M12", "M13", "M14", "M15", "M16", "M17", "M18", "M19", "M21",
-    "M22", "M23", "M25", "M29", "M31", "M35", "M43", "M44", "M45", "M46",
+    "M22", "M23", "M25", "M29", "M31", "M35", "M37", "M38", "M43", "M44", "M45", "M46", "M47",
 ];
 
 #[cfg(not(feature = "mutants"))]

@@ -129,7 +129,17 @@ fn draw_transaction(
     };
     if rng.permille(interactive) {
         let aborts = rng.permille(100);
-        add(rng, at_ms, number, RequestKind::Interactive { moves, aborts });
+        let is_nested = rng.permille(500);
+        add(
+            rng,
+            at_ms,
+            number,
+            RequestKind::Interactive {
+                moves,
+                aborts,
+                is_nested,
+            },
+        );
         return;
     }
     let key = (keys && rng.permille(300)).then_some(u64::from(number));

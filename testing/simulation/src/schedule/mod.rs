@@ -21,6 +21,7 @@ pub(crate) use draw::draw;
 pub(crate) use fate::{Fate, Fates, MessageKey};
 pub(crate) use fault::{Fault, FaultKind};
 pub(crate) use knobs::Knobs;
+pub(crate) use text::moves_line;
 pub(crate) use work::{Move, RequestKind, Work};
 
 /// Microseconds since the start of the run.

@@ -91,7 +91,7 @@ fn line(text: &mut String, arguments: std::fmt::Arguments<'_>) {
     let _ = writeln!(text, "{arguments}");
 }
 
-fn moves_line(moves: &[(u8, Move)]) -> String {
+pub(crate) fn moves_line(moves: &[(u8, Move)]) -> String {
     let words = moves
         .iter()
         .map(|(member, what)| format!(" {}={what}", Node::Participant(*member)));
@@ -113,11 +113,14 @@ fn work_line(work: &Work) -> String {
             moves,
             key: Some(key),
         } => format!("{head} submit-with-key {key}{}", moves_line(moves)),
-        RequestKind::Interactive { moves, aborts: false } => {
-            format!("{head} interactive{}", moves_line(moves))
-        }
-        RequestKind::Interactive { moves, aborts: true } => {
-            format!("{head} interactive-abort{}", moves_line(moves))
+        RequestKind::Interactive {
+            moves,
+            aborts,
+            is_nested,
+        } => {
+            let calls = if *is_nested { "nested" } else { "interactive" };
+            let end = if *aborts { "-abort" } else { "" };
+            format!("{head} {calls}{end}{}", moves_line(moves))
         }
         RequestKind::Abort { members } => {
             let members: String = members
@@ -149,6 +152,12 @@ fn read_work(words: &[&str]) -> Option<Work> {
         "interactive" | "interactive-abort" => RequestKind::Interactive {
             moves: read_moves(rest)?,
             aborts: *what == "interactive-abort",
+            is_nested: false,
+        },
+        "nested" | "nested-abort" => RequestKind::Interactive {
+            moves: read_request(rest)?,
+            aborts: *what == "nested-abort",
+            is_nested: true,
         },
         "abort" => RequestKind::Abort {
             members: rest.iter().map(|word| participant(word)).collect::<Option<_>>()?,
@@ -180,7 +189,7 @@ fn read_moves(words: &[&str]) -> Option<Vec<(u8, Move)>> {
     words.iter().map(read).collect()
 }
 
-/// The operations of a one-shot request, which has at most one for each participant.
+/// The operations of a one-shot or nested request, which has at most one for each participant.
 fn read_request(words: &[&str]) -> Option<Vec<(u8, Move)>> {
     let moves = read_moves(words)?;
     let participants: BTreeSet<u8> = moves.iter().map(|(member, _)| *member).collect();

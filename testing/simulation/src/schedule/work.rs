@@ -43,8 +43,13 @@ pub(crate) enum RequestKind {
         moves: Vec<(u8, Move)>,
         key: Option<Key>,
     },
-    /// Sequential operations, and then a commit or an abort.
-    Interactive { moves: Vec<(u8, Move)>, aborts: bool },
+    /// Sequential operations, and then a commit or an abort. If they are nested, the initiator calls only the
+    /// first participant, and each participant calls the next.
+    Interactive {
+        moves: Vec<(u8, Move)>,
+        aborts: bool,
+        is_nested: bool,
+    },
     /// Aborts the transaction, which another initiator may have started. `members` are the participants that
     /// the caller assumes it has.
     Abort { members: Vec<u8> },

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use unanimo_core::participant::Backoff;
-use unanimo_core::{EarlierCall, Generation, Reach, Request, TransactionId};
+use unanimo_core::{EarlierCall, Generation, Reach, Receipts, Request, TransactionId};
 
 use crate::event::Conclusion;
 use crate::schedule::{Time, Work};
@@ -46,6 +46,8 @@ pub(crate) struct Initiator {
     pub(crate) after: Option<(TransactionId, u8)>,
     /// The participants that hold its operations, with their generations.
     pub(crate) joined: BTreeMap<u8, Generation>,
+    /// The receipts in the reply to a nested call.
+    pub(crate) receipts: Rc<Receipts>,
     pub(crate) conclusion: Option<Conclusion>,
 }
 
@@ -64,6 +66,7 @@ impl Initiator {
             request: None,
             after: None,
             joined: BTreeMap::new(),
+            receipts: Rc::default(),
             conclusion: None,
         }
     }

@@ -10,5 +10,5 @@ mod replica;
 pub(crate) use coordinator::{Call, Caller, Continuation, Coordinator, Run, RunId};
 pub(crate) use disks::Disks;
 pub(crate) use initiator::{Initiator, Stage};
-pub(crate) use participant::{BranchCaller, BranchEntry, CallKind, Participant};
+pub(crate) use participant::{BranchCaller, BranchEntry, CallKind, Handler, Participant};
 pub(crate) use replica::{Barrier, LeaderState, Role};

@@ -9,10 +9,10 @@ use unanimo_core::participant::{
 };
 use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::Witness;
-use unanimo_core::{Branch, Generation, Position, Record, RequestHash, TransactionId};
+use unanimo_core::{Branch, Generation, Position, Receipts, Record, RequestHash, TransactionId};
 
 use super::disks::Disks;
-use crate::message::{BranchInquiry, RefusalReason, Reply};
+use crate::message::{BranchInquiry, Message, RefusalReason, Reply};
 use crate::node::Sender;
 use crate::schedule::Knobs;
 
@@ -33,6 +33,8 @@ pub(crate) struct Participant {
     pub(crate) is_registered: bool,
     pub(crate) durable: DurableState,
     pub(crate) branches: BTreeMap<TransactionId, BranchEntry>,
+    /// The running handlers of nested calls, by the numbers of their runs.
+    pub(crate) handlers: BTreeMap<u64, Handler>,
     /// Branches that wait for a record to become durable, by the record's position.
     pub(crate) recording: BTreeMap<u64, TransactionId>,
     pub(crate) forced_upto: u64,
@@ -107,6 +109,17 @@ pub(crate) struct BranchEntry {
     pub(crate) promised_at: Option<Position>,
     /// The waiting calls, oldest first.
     pub(crate) callers: Vec<BranchCaller>,
+}
+
+/// The run of a handler for one copy of a numbered call.
+#[derive(Debug)]
+pub(crate) struct Handler {
+    pub(crate) sender: Sender,
+    pub(crate) call: u64,
+    /// The join of its own move, while it waits for its nested call.
+    pub(crate) join: Option<Message>,
+    /// What it reports if that join succeeds.
+    pub(crate) receipts: Receipts,
 }
 
 /// A call that waits for its answer.

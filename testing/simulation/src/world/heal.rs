@@ -100,7 +100,11 @@ impl World {
             moves: moves.clone(),
             key: None,
         };
-        let interactive = RequestKind::Interactive { moves, aborts: false };
+        let interactive = RequestKind::Interactive {
+            moves,
+            aborts: false,
+            is_nested: false,
+        };
         let has_committed = |kind: &RequestKind| {
             let mut new = self.healing.old..self.initiators.len();
             new.any(|index| {
