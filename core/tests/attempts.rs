@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod selected_mutant;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -74,6 +76,7 @@ struct Leader(DecisionTable);
 
 impl Leader {
     fn at(level: Level) -> Self {
+        selected_mutant::plant();
         let mut table = DecisionTable::new();
         table.apply(&Command::Configure(Setting::Level {
             level,
