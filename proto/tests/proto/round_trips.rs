@@ -6,15 +6,16 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use prost::Message as _;
 use unanimo_core::access::SerialNumber;
+use unanimo_core::attempt::{Attempt, Standing};
 use unanimo_core::registration::RegistrationPurpose;
 use unanimo_core::table::{
     Addresses, AuditEntry, ClusterIdentity, Command, DecisionRecord, Horizon, KeyBinding, KeySlot, Level,
     Proposal, RegistryEntry, Revocation, Setting, Witness,
 };
 use unanimo_core::{
-    AbortReason, Branch, ClientId, ClusterId, Decision, Finish, Generation, IdempotencyKey, Members,
-    Operation, ParticipantId, Position, Prepared, PromiseState, Receipt, Record, RequestHash, Timestamp,
-    TransactionId, Vote,
+    AbortReason, Branch, Cause, ClientId, ClusterId, Decision, Finish, Generation, IdempotencyKey, Members,
+    Operation, Output, ParticipantId, Position, Prepared, PromiseState, Reason, Receipt, Record, RequestHash,
+    Results, Timestamp, TransactionId, Vote,
 };
 use unanimo_proto::storage::{
     Bookmark, Extent, decode_binding, decode_bookmark, decode_commands, decode_decision_record,
@@ -129,41 +130,37 @@ fn answer() -> impl Strategy<Value = ParticipantAnswer> {
         0..7,
         witness,
         promise(),
-        ".{0,20}",
+        (yes(), no_reason()),
         proptest::option::of(".{0,20}"),
     )
-        .prop_map(move |(participant, kind, witness, promise, reason, holder)| {
-            let voted = |vote, witness, promise| {
-                ParticipantReply::Voted(PrepareVote {
-                    holder: holder.filter(|_| vote == Vote::Yes),
-                    vote,
-                    witness,
-                    promise,
-                })
-            };
-            let reply = match kind {
-                0 => voted(Vote::Yes, Some(witness), promise),
-                1 => voted(Vote::ReadOnly, None, None),
-                2 => voted(
-                    Vote::No {
-                        reason: reason.into(),
+        .prop_map(
+            move |(participant, kind, witness, promise, (yes, reason), holder)| {
+                let voted = |vote, witness, promise| {
+                    ParticipantReply::Voted(PrepareVote {
+                        holder: holder.filter(|_| Vote::is_yes(&vote)),
+                        vote,
+                        witness,
+                        promise,
+                    })
+                };
+                let reply = match kind {
+                    0 => voted(yes, Some(witness), promise),
+                    1 => voted(Vote::ReadOnly, None, None),
+                    2 => voted(Vote::No { reason }, None, None),
+                    3 => ParticipantReply::Committed {
+                        reached: Some(witness),
                     },
-                    None,
-                    None,
-                ),
-                3 => ParticipantReply::Committed {
-                    reached: Some(witness),
-                },
-                4 => ParticipantReply::Committed { reached: None },
-                5 => ParticipantReply::Applied,
-                _ => ParticipantReply::Aborted,
-            };
-            ParticipantAnswer {
-                cluster: cluster.clone(),
-                participant,
-                reply,
-            }
-        })
+                    4 => ParticipantReply::Committed { reached: None },
+                    5 => ParticipantReply::Applied,
+                    _ => ParticipantReply::Aborted,
+                };
+                ParticipantAnswer {
+                    cluster: cluster.clone(),
+                    participant,
+                    reply,
+                }
+            },
+        )
 }
 
 fn promise() -> impl Strategy<Value = Option<PromiseState>> {
@@ -175,12 +172,51 @@ fn hash() -> impl Strategy<Value = RequestHash> {
     any::<[u8; 32]>().prop_map(RequestHash::from_bytes)
 }
 
+/// Often empty, which is not the same as none.
+fn output() -> impl Strategy<Value = Output> {
+    prop::collection::vec(any::<u8>(), 0..3).prop_map(Output::new)
+}
+
+fn results() -> impl Strategy<Value = Results> {
+    prop::collection::btree_map(participant(), output(), 0..3)
+}
+
+fn yes() -> impl Strategy<Value = Vote> {
+    prop::option::of(output()).prop_map(Vote::promising)
+}
+
+/// Some texts imply another cause than the one that is given.
+fn reason_text() -> impl Strategy<Value = String> {
+    "(busy: )?.{0,20}"
+}
+
+fn refusal() -> impl Strategy<Value = Reason> {
+    prop_oneof![
+        reason_text().prop_map(|text| Reason::new(Cause::Refused, text)),
+        (reason_text(), output()).prop_map(|(text, value)| Reason::refused_with(text, value)),
+    ]
+}
+
+fn no_reason() -> impl Strategy<Value = Reason> {
+    let cause = prop::sample::select(Cause::ALL.to_vec());
+    prop_oneof![
+        refusal(),
+        (cause, reason_text()).prop_map(|(cause, text)| Reason::new(cause, text))
+    ]
+}
+
+fn attempt() -> impl Strategy<Value = Attempt> {
+    let vote = prop_oneof![yes(), refusal().prop_map(Vote::from)];
+    // An initiator may refuse before it has called anybody.
+    let members = prop_oneof![members(), Just(Members::new())];
+    let interactive = (members, vote).prop_map(|(members, vote)| Attempt::Interactive { members, vote });
+    prop_oneof![Just(Attempt::Only), Just(Attempt::OneShot), interactive]
+}
+
 fn reason() -> impl Strategy<Value = AbortReason> {
     prop_oneof![
-        (participant(), ".{0,20}").prop_map(|(participant, reason)| AbortReason::VotedNo {
-            participant,
-            reason: reason.into()
-        }),
+        (participant(), no_reason())
+            .prop_map(|(participant, reason)| AbortReason::VotedNo { participant, reason }),
         members().prop_map(|missing| AbortReason::DeadlinePassed { missing }),
         Just(AbortReason::Requested),
         Just(AbortReason::Presumed),
@@ -210,7 +246,7 @@ fn registration() -> impl Strategy<Value = RegistryEntry> {
 fn command() -> impl Strategy<Value = Command> {
     let decide = (
         transaction(),
-        decision(),
+        (decision(), results()),
         hash(),
         members(),
         members(),
@@ -219,7 +255,16 @@ fn command() -> impl Strategy<Value = Command> {
         any::<u64>(),
     )
         .prop_map(
-            |(transaction, decision, request_hash, members, unacknowledged, voter, witness, at)| {
+            |(
+                transaction,
+                (decision, results),
+                request_hash,
+                members,
+                unacknowledged,
+                voter,
+                witness,
+                at,
+            )| {
                 Command::Decide(Proposal {
                     transaction,
                     decision,
@@ -228,7 +273,7 @@ fn command() -> impl Strategy<Value = Command> {
                     unacknowledged,
                     witnesses: [(voter, witness)].into(),
                     decided_at: Timestamp::from_unix_ms(at),
-                    results: Default::default(),
+                    results,
                 })
             },
         );
@@ -253,11 +298,8 @@ fn command() -> impl Strategy<Value = Command> {
     });
     let forget =
         prop::collection::vec(transaction(), 0..4).prop_map(|transactions| Command::Forget { transactions });
-    let bind = (key(), binding()).prop_map(|(key, binding)| Command::Bind {
-        key,
-        binding,
-        after: None,
-    });
+    let bind = (key(), binding(), prop::option::of(transaction()))
+        .prop_map(|(key, binding, after)| Command::Bind { key, binding, after });
     let slot = (key(), prop::option::of(client())).prop_map(|(key, client)| KeySlot { key, client });
     let release =
         prop::collection::vec((slot, transaction()), 0..4).prop_map(|keys| Command::Release { keys });
@@ -291,15 +333,24 @@ fn client() -> impl Strategy<Value = ClientId> {
 fn binding() -> impl Strategy<Value = KeyBinding> {
     let others = prop::collection::btree_set(client(), 0..3);
     let holder = prop::option::of(any::<[u8; 16]>().prop_map(unanimo_core::table::HolderId));
-    let parts = (transaction(), hash(), prop::option::of(client()), holder, others);
-    parts.prop_map(|(transaction, request_hash, owner, holder, others)| KeyBinding {
+    let parts = (
+        transaction(),
+        hash(),
+        prop::option::of(client()),
         holder,
-        transaction,
-        request_hash,
-        owner,
         others,
-        attempt: Default::default(),
-    })
+        attempt(),
+    );
+    parts.prop_map(
+        |(transaction, request_hash, owner, holder, others, attempt)| KeyBinding {
+            holder,
+            transaction,
+            request_hash,
+            owner,
+            others,
+            attempt,
+        },
+    )
 }
 
 fn audit_entry() -> impl Strategy<Value = AuditEntry> {
@@ -354,12 +405,12 @@ fn record() -> impl Strategy<Value = Record> {
         transaction(),
         members(),
         hash(),
-        any::<Vec<u8>>(),
+        (any::<Vec<u8>>(), prop::option::of(output())),
         any::<u64>(),
         any::<u64>(),
     )
         .prop_map(
-            |(transaction, members, request_hash, redo, deadline, prepared_at)| {
+            |(transaction, members, request_hash, (redo, result), deadline, prepared_at)| {
                 let prepared = Prepared {
                     cluster: ClusterId::new("demo").unwrap(),
                     members,
@@ -367,7 +418,7 @@ fn record() -> impl Strategy<Value = Record> {
                     redo: Bytes::from(redo),
                     deadline: Timestamp::from_unix_ms(deadline),
                     prepared_at: Timestamp::from_unix_ms(prepared_at),
-                    result: None,
+                    result,
                 };
                 Record::Prepared(transaction, prepared)
             },
@@ -376,10 +427,8 @@ fn record() -> impl Strategy<Value = Record> {
         transaction,
         request_hash,
     });
-    let aborted = (transaction(), ".{0,20}").prop_map(|(transaction, reason)| Record::Aborted {
-        transaction,
-        reason: reason.into(),
-    });
+    let aborted = (transaction(), no_reason())
+        .prop_map(|(transaction, reason)| Record::Aborted { transaction, reason });
     let registered =
         (any::<u64>(), prop::option::of(identity())).prop_map(|(generation, identity)| Record::Registered {
             generation: Generation(generation),
@@ -405,7 +454,7 @@ proptest! {
     #[test]
     fn bindings_round_trip_and_ownerless_bindings_have_a_stable_encoding(binding in binding()) {
         prop_assert_eq!(&decode_binding(&encode_binding(&binding)).unwrap(), &binding);
-        let unowned = KeyBinding { owner: None, holder: None, others: Default::default(), ..binding };
+        let unowned = KeyBinding { owner: None, holder: None, others: Default::default(), attempt: Attempt::Only, ..binding };
         // Fields 1 and 2: an id of 16 bytes, and a hash of 32.
         let id = unowned.transaction.as_u128().to_be_bytes();
         let stored = [&[0x0a, 16][..], &id, &[0x12, 32], unowned.request_hash.as_bytes()].concat();
@@ -415,11 +464,11 @@ proptest! {
 
     #[test]
     fn decision_records_round_trip(
-        decision in decision(), request_hash in hash(), members in members(), at in any::<[u64; 2]>()
+        decision in decision(), results in results(), request_hash in hash(), members in members(), at in any::<[u64; 2]>()
     ) {
         let [decided_at, recorded] = at.map(Timestamp::from_unix_ms);
         let unacknowledged = members.iter().skip(1).cloned().collect();
-        let record = DecisionRecord { decision, request_hash, members, unacknowledged, decided_at, recorded, results: Default::default(), };
+        let record = DecisionRecord { decision, request_hash, members, unacknowledged, decided_at, recorded, results };
         prop_assert_eq!(decode_decision_record(&encode_decision_record(&record)).unwrap(), record);
     }
 
@@ -451,8 +500,8 @@ proptest! {
     }
 
     #[test]
-    fn finished_branches_round_trip(transaction in transaction(), request_hash in hash(), reason in ".{0,20}") {
-        for finish in [Finish::Committed { request_hash }, Finish::Aborted { reason: reason.into() }] {
+    fn finished_branches_round_trip(transaction in transaction(), request_hash in hash(), reason in no_reason()) {
+        for finish in [Finish::Committed { request_hash }, Finish::Aborted { reason }] {
             let branch = Branch::finished(transaction, finish);
             let bytes = encode_finished_branch(&branch).unwrap();
             prop_assert_eq!(decode_finished_branch(transaction, &bytes).unwrap(), branch);
@@ -494,7 +543,7 @@ proptest! {
     fn prepares_and_votes_round_trip(
         transaction in transaction(), members in members(), request_hash in hash(),
         operation in prop::option::of(any::<Vec<u8>>()), remaining in any::<u32>(), epoch in any::<u64>(),
-        witness in witness(), promise in promise(), reason in ".{0,20}", watermark in prop::option::of(transaction())
+        witness in witness(), promise in promise(), yes in yes(), reason in no_reason(), watermark in prop::option::of(transaction())
     ) {
         let cluster = ClusterId::new("demo").unwrap();
         let participant = members.first().unwrap().clone();
@@ -503,7 +552,7 @@ proptest! {
         let receipt = operation.is_none().then(|| receipt(epoch));
         let message = PrepareMessage { transaction, participant, members, request_hash, operation, receipt, remaining, epoch, watermark };
         prop_assert_eq!(&PrepareMessage::try_from(message.to_wire(&cluster)).unwrap(), &message);
-        let votes = [(Vote::Yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason: reason.into() }, None, None)];
+        let votes = [(yes, Some(witness), promise), (Vote::ReadOnly, None, None), (Vote::No { reason }, None, None)];
         for (vote, witness, promise) in votes {
             let vote = PrepareVote { vote, witness, promise, holder: None };
             let wire = vote.to_wire(&cluster, &message.participant, transaction);
@@ -561,6 +610,18 @@ proptest! {
     }
 
     #[test]
+    fn results_and_the_states_of_keys_round_trip(results in results(), attempt in attempt(), decision in decision()) {
+        prop_assert_eq!(v1::Outcome::committed(&results, None).results().unwrap(), results);
+        let own = match &attempt {
+            Attempt::Interactive { vote, .. } if decision.is_commit() || !vote.is_yes() => vote.clone(),
+            _ => Vote::Yes,
+        };
+        let state = v1::KeyState::of(&attempt, &decision);
+        prop_assert_eq!(v1::KeyState::parse(Some(state)), (attempt.standing(&decision), own));
+        prop_assert_eq!(v1::KeyState::parse(None), (Standing::Final, Vote::Yes));
+    }
+
+    #[test]
     fn inquiries_and_registrations_on_the_wire_round_trip(
         transaction in transaction(), request_hash in hash(), members in members(), registration in registration()
     ) {
@@ -582,6 +643,62 @@ proptest! {
         let _ = decode_registration(&noise);
         let _ = decode_participant_record(&noise);
     }
+}
+
+/// A field of less than 128 bytes.
+fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[number << 3 | 2, bytes.len() as u8], bytes].concat()
+}
+
+/// A decision record with a No of `a`, whose fields after the text are `rest`.
+fn stored_abort(text: &str, rest: &[u8]) -> Vec<u8> {
+    let no = [&field(1, b"a")[..], &field(2, text.as_bytes()), rest].concat();
+    let (members, decision) = (field(1, b"a"), field(2, &field(1, &no)));
+    [
+        field(2, &[7; 32]),
+        field(3, &members),
+        field(4, &members),
+        field(6, &decision),
+    ]
+    .concat()
+}
+
+/// The No in such a record, and whether the record keeps its bytes when it is written again.
+fn read_abort(stored: &[u8]) -> (Reason, bool) {
+    let record = decode_decision_record(stored).unwrap();
+    let keeps_bytes = encode_decision_record(&record) == stored;
+    match record.decision {
+        Decision::Abort(AbortReason::VotedNo { reason, .. }) => (reason, keeps_bytes),
+        other => panic!("{other}"),
+    }
+}
+
+/// Replicas of two versions rewrite a record when it is acknowledged, and must store the same bytes.
+#[test]
+fn a_record_without_a_cause_gets_it_from_its_text_and_keeps_its_bytes() {
+    for (text, cause) in [
+        ("insufficient funds", Cause::Refused),
+        ("busy: a lock", Cause::Busy),
+        ("this participant never saw its operation", Cause::WorkLost),
+    ] {
+        assert_eq!(
+            read_abort(&stored_abort(text, &[])),
+            (Reason::new(cause, text), true)
+        );
+    }
+}
+
+#[test]
+fn an_unknown_cause_is_a_failure_without_a_value() {
+    let failed = Reason::failed("busy: or not");
+    let rest = [&[3 << 3, 99][..], &field(4, b"7")].concat();
+    assert_eq!(read_abort(&stored_abort(&failed, &rest)).0, failed);
+    let no = v1::prepare_reply::No {
+        reason: failed.to_string(),
+        cause: 99,
+        value: Some("7".into()),
+    };
+    assert_eq!(Reason::from(no), failed);
 }
 
 #[test]
