@@ -14,7 +14,6 @@ use tonic_health::pb::health_server::HealthServer;
 use unanimo_proto::internal::raft_server::RaftServer;
 use unanimo_proto::v1::admin_server::AdminServer;
 use unanimo_proto::v1::coordinator_server::CoordinatorServer;
-use unanimo_transport::with_reflection;
 use unanimo_transport::{Keepalive, MAX_MESSAGE_BYTES};
 
 use super::{Parts, RunError};
@@ -111,7 +110,7 @@ impl Services<'_> {
                 self.readiness,
                 self.stopping,
             )));
-        let mut routes = with_reflection(routes.routes()).into_axum_router();
+        let mut routes = routes.routes().into_axum_router();
         let page = NodePage::new(self.parts.connector.clone(), self.config.address());
         for path in NodePage::PATHS {
             routes = routes.route_service(path, page.clone());

@@ -65,7 +65,7 @@ impl AccessLayer {
     }
 
     /// Admits a gRPC call, or a request for the page.
-    pub(super) fn admit<Q>(&self, request: &mut Request<Q>) -> Result<(), Status> {
+    fn admit<Q>(&self, request: &mut Request<Q>) -> Result<(), Status> {
         let call = Call::of_path(request.uri().path());
         self.admit_as(call, request)?;
         let Some(call) = call.filter(|call| *call != Call::Page) else {

@@ -71,8 +71,9 @@ struct AbortBody {
 }
 
 /// Returns a new id, or the key's outcome if that is final. Records nothing.
-pub(super) async fn begin(mut call: Call<'_>, text: &str) -> Result<Response, Problem> {
-    let BeginBody { timeout_ms } = body::parse(text)?;
+pub(super) async fn begin(mut call: Call<'_>, text: String) -> Result<Response, Problem> {
+    let BeginBody { timeout_ms } = body::parse(&text)?;
+    drop(text);
     let remaining = parse_timeout(timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS))?;
     call.start(None)?;
     call.require_attempts()?;

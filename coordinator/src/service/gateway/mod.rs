@@ -23,22 +23,25 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt as _, ready};
+use futures::future::{BoxFuture, FutureExt as _};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, Version};
 use http_body_util::Full;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
-use tower::Service;
+use tonic::service::Routes;
+use tower::{Layer as _, Service};
 use unanimo_core::ClusterId;
 use unanimo_proto::{OPENAPI, forbidden, is_grpc};
+use unanimo_transport::with_reflection;
 
 use self::call::Call;
 use self::problem::Problem;
 use self::route::Route;
+use super::access::AccessService;
 use super::{AccessLayer, CoordinatorService};
 use crate::config::Config;
 use crate::driver::Driver;
@@ -50,6 +53,8 @@ type Response = http::Response<Body>;
 #[derive(Clone)]
 pub(crate) struct Gateway {
     node: Arc<Node>,
+    /// Serves reflection, and refuses unknown methods in the manner of gRPC.
+    other_grpc: AccessService<Routes>,
 }
 
 /// The parts of the node that the handlers use.
@@ -69,6 +74,7 @@ impl Gateway {
         access: AccessLayer,
         stopping: CancellationToken,
     ) -> Self {
+        let other_grpc = access.layer(with_reflection(Routes::default()));
         let node = Arc::new(Node {
             cluster: config.cluster.clone(),
             service,
@@ -76,7 +82,7 @@ impl Gateway {
             access,
             stopping,
         });
-        Self { node }
+        Self { node, other_grpc }
     }
 }
 
@@ -93,11 +99,9 @@ where
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, mut request: Request<Q>) -> Self::Future {
-        if is_grpc(request.headers()) {
-            let refused = self.node.access.admit(&mut request).err();
-            let status = refused.unwrap_or_else(|| Status::unimplemented(""));
-            return ready(Ok(status.into_http())).boxed();
+    fn call(&mut self, request: Request<Q>) -> Self::Future {
+        if request.version() == Version::HTTP_2 && is_grpc(request.headers()) {
+            return self.other_grpc.call(request).boxed();
         }
         let (node, request) = (Arc::clone(&self.node), request.map(Body::new));
         async move { Ok(node.respond(request).await) }.boxed()
@@ -141,7 +145,7 @@ impl Node {
             Route::Submit => submit::submit(call, body::read(&head.headers, body).await?).await,
             Route::LookUpKey => look_up::by_key(call, head.uri.query().unwrap_or_default()).await,
             Route::LookUpId => look_up::by_id(call, route.id_in(head.uri.path())?).await,
-            Route::Begin => interactive::begin(call, &body::read(&head.headers, body).await?).await,
+            Route::Begin => interactive::begin(call, body::read(&head.headers, body).await?).await,
             Route::Commit => {
                 let transaction = route.id_in(head.uri.path())?;
                 interactive::commit(call, transaction, body::read(&head.headers, body).await?).await

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use unanimo_core::Vote;
 
 use super::{TRANSACTIONS, single_node, voter};
-use crate::cluster::{TIMEOUT, new_transaction};
+use crate::cluster::{TIMEOUT, new_transaction, record_metrics};
 
 const VALID: &str = r#"{"branches": {"wallet": 1}}"#;
 
@@ -123,6 +123,31 @@ async fn a_mistake_gets_an_error_that_names_it_and_starts_nothing() {
         .await
         .has(json!({"outcome": "committed"}));
     curl.check_openapi(&[]).await;
+}
+
+#[tokio::test]
+async fn each_refusal_counts_once_under_the_name_of_its_call() {
+    let metrics = record_metrics();
+    let (_cluster, curl) = single_node("").await;
+    curl.key("k").post(TRANSACTIONS, "{").await;
+    curl.key("k").post(TRANSACTIONS, VALID).await;
+    curl.header("Origin: null").post(TRANSACTIONS, VALID).await;
+    let counted = metrics.counter_deltas();
+    for name in [
+        "refusals_total{call=submit,reason=MALFORMED}",
+        "refusals_total{call=submit,reason=UNKNOWN_PARTICIPANT}",
+        "forbidden_total{call=Submit,role=none}",
+    ] {
+        assert_eq!(counted.get(name), Some(&1), "{name}: {counted:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_method_of_grpc_is_refused_in_grpc() {
+    let (_cluster, curl) = single_node("").await;
+    let grpc = curl.with(&["--http2-prior-knowledge", "-H", "Content-Type: application/grpc"]);
+    let refused = grpc.post("/unanimo.v2.Coordinator/Submit", "").await;
+    assert_eq!((refused.status, &*refused.headers["grpc-status"]), (200, "12"));
 }
 
 /// Sends these bytes, and returns all that the node sends until it closes the connection.
