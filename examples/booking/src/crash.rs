@@ -46,14 +46,6 @@ impl CrashPoint {
         Self::BeforeAcknowledge,
     ];
 
-    /// Whether the service has not voted at this point.
-    pub const fn is_before_promise(self) -> bool {
-        match self {
-            Self::BeforeJoin | Self::AfterJoin => true,
-            Self::AfterPrepare | Self::BeforeCommit | Self::BeforeAcknowledge => false,
-        }
-    }
-
     const fn as_str(self) -> &'static str {
         match self {
             Self::BeforeJoin => "before_join",

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use prost::Message as _;
 use thiserror::Error;
-use unanimo_core::TransactionId;
-use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
+use unanimo::TransactionId;
+use unanimo::participant::{Durable, Preparation, Reason, ResourceError, ResourceManager};
 use unanimo_table::{Batch, Checkpointer, Table, TableError};
 
 use crate::ServiceKind;
@@ -131,31 +131,41 @@ impl Inventory {
         self.lock().held.get(&transaction).cloned()
     }
 
-    /// Holds a claim, or returns the reason for refusing it.
-    fn hold(&self, transaction: TransactionId, mut claim: Claim) -> Result<Claim, String> {
+    /// Holds a claim, or returns the reason for a No. A refusal is final, so it rests on the ledger alone: a
+    /// claim that only another hold prevents is busy, because that hold may yet be released.
+    fn hold(&self, transaction: TransactionId, mut claim: Claim) -> Result<Claim, Reason> {
+        // The refusal's value tells the application which service has refused.
+        let refuse = |text: String| Reason::refuse(self.service_kind).with_text(text);
         if claim.traveller.len() > NAME_BYTES || claim.item.len() > NAME_BYTES {
-            return Err(format!("a name has more than {NAME_BYTES} bytes"));
+            return Err(refuse(format!("a name has more than {NAME_BYTES} bytes")));
         }
         let mut state = self.lock();
+        let first_free = |kind: &str, count| match state.first_free(kind, count) {
+            Some(item) => Ok(item),
+            None if state.held.is_empty() => Err(refuse(format!("every {kind} is taken"))),
+            None => Err(Reason::busy(format!("the last {kind} is held"))),
+        };
         claim.item = match self.service_kind {
             ServiceKind::Seats | ServiceKind::Hotel if claim.amount != 1 => {
-                return Err(format!("a claim takes one seat or room, not {}", claim.amount));
+                return Err(refuse(format!(
+                    "a claim takes one seat or room, not {}",
+                    claim.amount
+                )));
             }
-            ServiceKind::Seats => state
-                .first_free("seat", SEATS)
-                .ok_or("every seat is taken or held")?,
-            ServiceKind::Hotel => state
-                .first_free("room", ROOMS)
-                .ok_or("every room is taken or held")?,
+            ServiceKind::Seats => first_free("seat", SEATS)?,
+            ServiceKind::Hotel => first_free("room", ROOMS)?,
             ServiceKind::Payment => {
-                let remaining = CARD_LIMIT_CENTS.saturating_sub(state.claimed(&claim.item));
-                if claim.amount > remaining {
-                    return Err(format!(
-                        "{} has {remaining} cents left of its limit, {} are requested",
-                        claim.item, claim.amount
-                    ));
+                let (card, amount) = (claim.item, claim.amount);
+                let left = CARD_LIMIT_CENTS.saturating_sub(state.taken.get(&card).copied().unwrap_or(0));
+                if amount > left {
+                    return Err(refuse(format!(
+                        "{card} has {left} cents left, {amount} are requested"
+                    )));
                 }
-                claim.item
+                if amount > CARD_LIMIT_CENTS.saturating_sub(state.claimed(&card)) {
+                    return Err(Reason::busy(format!("the rest of the limit of {card} is held")));
+                }
+                card
             }
         };
         state.held.insert(transaction, claim.clone());
@@ -217,14 +227,13 @@ impl ResourceManager for Inventory {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let Ok(claim) = Claim::decode(operation) else {
-            let reason = "the operation is not a claim".to_owned();
-            return Ok(Preparation::No { reason });
+            return Ok(Reason::not_understood("the operation is not a claim").into());
         };
         Ok(match self.hold(transaction, claim) {
             Ok(claim) => Preparation::Yes {
                 redo: claim.encode_to_vec().into(),
             },
-            Err(reason) => Preparation::No { reason },
+            Err(reason) => reason.into(),
         })
     }
 
@@ -265,6 +274,7 @@ pub fn price_cents(item: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use unanimo::Cause;
     use unanimo_core::Timestamp;
     use unanimo_table::MemoryTable;
 
@@ -290,10 +300,10 @@ mod tests {
         claim.encode_to_vec().into()
     }
 
-    async fn redo(inventory: &Inventory, number: u64, operation: Bytes) -> Result<Bytes, String> {
+    async fn redo(inventory: &Inventory, number: u64, operation: Bytes) -> Result<Bytes, Reason> {
         match inventory.prepare(tx(number), operation).await.unwrap() {
             Preparation::Yes { redo } => Ok(redo),
-            Preparation::No { reason } => Err(reason),
+            Preparation::NoWith(reason) => Err(reason),
             other => unreachable!("unexpected vote on a claim: {other:?}"),
         }
     }
@@ -327,7 +337,10 @@ mod tests {
             let inventory = inventory(service_kind, &MemoryTable::new());
             for amount in [0, 2] {
                 let refused = redo(&inventory, 1, claim("", amount)).await.unwrap_err();
-                assert_eq!(refused, format!("a claim takes one seat or room, not {amount}"));
+                assert_eq!(
+                    refused.text(),
+                    format!("a claim takes one seat or room, not {amount}")
+                );
             }
             assert_eq!(inventory.holding(), 0);
         }
@@ -339,10 +352,12 @@ mod tests {
         let most = redo(&payment, 1, claim("card-1", CARD_LIMIT_CENTS))
             .await
             .unwrap();
-        let refused = redo(&payment, 2, claim("card-1", 1)).await.unwrap_err();
-        assert_eq!(refused, "card-1 has 0 cents left of its limit, 1 are requested");
+        let held = redo(&payment, 2, claim("card-1", 1)).await.unwrap_err();
+        assert_eq!(held.cause(), Cause::Busy);
         payment.commit(tx(1), most).await.unwrap();
-        assert!(redo(&payment, 3, claim("card-1", 1)).await.is_err());
+        let refused = redo(&payment, 3, claim("card-1", 1)).await.unwrap_err();
+        assert_eq!(refused.cause(), Cause::Refused);
+        assert_eq!(refused, "card-1 has 0 cents left, 1 are requested");
         assert!(redo(&payment, 3, claim("card-2", u64::MAX)).await.is_err());
         assert!(redo(&payment, 3, Bytes::from_static(b"\xff")).await.is_err());
     }

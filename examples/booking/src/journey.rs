@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tonic::Status;
 use tonic::transport::Channel;
-use unanimo_client::{Client, Decision, InteractiveTransaction, TransactionId};
+use unanimo::{BoxError, Client, InteractiveTransaction, TransactionId, Vote};
 use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use crate::ServiceKind;
@@ -14,18 +13,14 @@ use crate::wire::payment_client::PaymentClient;
 use crate::wire::seats_client::SeatsClient;
 use crate::wire::{ChargeRequest, TakeRoomRequest, TakeSeatRequest};
 
-/// Time limit of a journey's interactive transaction: many times its usual duration, even on a busy machine.
-/// If the traveller disappears, the services release the claims after this time.
-pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of one call to a service.
-const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout of a commit.
+/// The time for all attempts of a journey: many times its usual duration, even on a busy machine. If the
+/// traveller disappears, the services release the claims within this time.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A traveller's order.
 #[derive(Clone, Debug)]
 pub struct Order {
-    /// The traveller's name.
+    /// The traveller's name, which is also the journey's idempotency key.
     pub traveller: String,
     /// The card to charge.
     pub card: String,
@@ -39,9 +34,14 @@ pub enum Outcome {
     /// A service refused, and nothing is booked.
     Refused(TransactionId, ServiceKind),
     /// The journey failed for another reason, and nothing is booked.
-    Failed(Option<TransactionId>, String),
+    Failed(TransactionId, String),
     /// The outcome is unknown. The audit accepts the journey if it is booked at all services or at none.
-    Unknown(TransactionId, String),
+    Unknown {
+        /// The traveller's name.
+        traveller: String,
+        /// The last error.
+        error: String,
+    },
 }
 
 /// Books journeys. Cheap to clone.
@@ -65,15 +65,24 @@ impl BookingClient {
         })
     }
 
-    /// Books a seat and a room, and pays for both.
+    /// Books a seat and a room, and pays for both. After a lost call or a crash of a service the calls run
+    /// again, in a new transaction. At most one of these commits.
     pub async fn book(&self, order: &Order) -> Outcome {
-        let transaction = match self.client.begin(TRANSACTION_TIMEOUT).await {
-            Ok(transaction) => transaction,
-            Err(error) => return Outcome::Failed(None, error.to_string()),
-        };
-        match self.take_everything(&transaction, order).await {
-            Ok(()) => commit(transaction).await,
-            Err((service_kind, status)) => abort_after_error(transaction, service_kind, &status).await,
+        let journey = self.client.transaction(&order.traveller).timeout(TIMEOUT);
+        match journey
+            .interact(async |transaction| self.take_everything(transaction, order).await)
+            .await
+        {
+            Ok(unanimo::Outcome::Committed(done)) => Outcome::Booked(done.transaction),
+            Ok(unanimo::Outcome::Refused(refused)) => match refused.reason() {
+                Ok(service_kind) => Outcome::Refused(refused.transaction, service_kind),
+                Err(_) => Outcome::Failed(refused.transaction, refused.to_string()),
+            },
+            Ok(unanimo::Outcome::Failed(failure)) => Outcome::Failed(failure.transaction, failure.message),
+            Err(error) => Outcome::Unknown {
+                traveller: order.traveller.clone(),
+                error: error.to_string(),
+            },
         }
     }
 
@@ -82,60 +91,19 @@ impl BookingClient {
         &self,
         transaction: &InteractiveTransaction,
         order: &Order,
-    ) -> Result<(), (ServiceKind, Status)> {
-        let seat = SeatsClient::new(transaction.channel(self.seats.clone()))
-            .take_seat(with_timeout(TakeSeatRequest {
-                traveller: order.traveller.clone(),
-            }))
-            .await
-            .map_err(|status| (ServiceKind::Seats, status))?
-            .into_inner();
-        let room = HotelClient::new(transaction.channel(self.hotel.clone()))
-            .take_room(with_timeout(TakeRoomRequest {
-                traveller: order.traveller.clone(),
-            }))
-            .await
-            .map_err(|status| (ServiceKind::Hotel, status))?
-            .into_inner();
-        PaymentClient::new(transaction.channel(self.payment.clone()))
-            .charge(with_timeout(ChargeRequest {
-                traveller: order.traveller.clone(),
-                card: order.card.clone(),
-                amount_cents: seat.price_cents + room.price_cents,
-            }))
-            .await
-            .map_err(|status| (ServiceKind::Payment, status))?;
-        Ok(())
-    }
-}
-
-fn with_timeout<T>(message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    request.set_timeout(CALL_TIMEOUT);
-    request
-}
-
-async fn commit(transaction: InteractiveTransaction) -> Outcome {
-    let id = transaction.transaction();
-    match transaction.commit(TIMEOUT).await {
-        Ok(Decision::Commit) => Outcome::Booked(id),
-        Ok(Decision::Abort(reason)) => Outcome::Failed(Some(id), reason.to_string()),
-        Err(error) if error.is_definite() => Outcome::Failed(Some(id), error.to_string()),
-        Err(error) => Outcome::Unknown(id, error.to_string()),
-    }
-}
-
-async fn abort_after_error(
-    transaction: InteractiveTransaction,
-    service_kind: ServiceKind,
-    status: &Status,
-) -> Outcome {
-    let id = transaction.transaction();
-    // A refusal is an ordinary result; any other error is a fault.
-    let refused = status.code() == tonic::Code::FailedPrecondition;
-    match transaction.abort(TIMEOUT).await {
-        Ok(Decision::Abort(_)) | Err(_) if refused => Outcome::Refused(id, service_kind),
-        Ok(Decision::Abort(_)) | Err(_) => Outcome::Failed(Some(id), format!("{service_kind}: {status}")),
-        Ok(Decision::Commit) => Outcome::Unknown(id, "committed without a request".to_owned()),
+    ) -> Result<Vote, BoxError> {
+        let mut seats = SeatsClient::new(transaction.channel(self.seats.clone()));
+        let mut hotel = HotelClient::new(transaction.channel(self.hotel.clone()));
+        let mut payment = PaymentClient::new(transaction.channel(self.payment.clone()));
+        let name = || order.traveller.clone();
+        let seat = seats.take_seat(TakeSeatRequest { traveller: name() }).await?;
+        let room = hotel.take_room(TakeRoomRequest { traveller: name() }).await?;
+        let charge = ChargeRequest {
+            traveller: name(),
+            card: order.card.clone(),
+            amount_cents: seat.get_ref().price_cents + room.get_ref().price_cents,
+        };
+        payment.charge(charge).await?;
+        Ok(Vote::Yes)
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! Read in this order:
 //!
-//! 1. [`journey`]: the application, which begins the transaction, calls the services, and commits.
+//! 1. [`journey`]: the application, which calls the services within a transaction.
 //! 2. [`service`]: the three gRPC services, whose handlers join the caller's transaction.
 //! 3. [`process`]: a server with one of the services and its participant.
 //! 4. [`inventory`]: the resource manager of all three services, with stock, holds and ledger.
@@ -31,7 +31,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// One of the three services.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Deserialize, serde::Serialize)]
 pub enum ServiceKind {
     /// Seats of one flight.
     Seats,

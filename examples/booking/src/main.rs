@@ -8,6 +8,7 @@ use booking::crash::CrashPlan;
 use booking::demo::{CLUSTER, Deployment, run};
 use booking::process::ServiceConfig;
 use clap::{Parser, Subcommand};
+use unanimo::{BoxError, Cluster};
 use unanimo_core::Address;
 use unanimo_harness::{run_coordinator, run_example};
 
@@ -44,13 +45,11 @@ enum Role {
         #[arg(long)]
         listen: Address,
         #[arg(long, value_delimiter = ',')]
-        coordinators: Vec<Address>,
+        coordinators: Vec<String>,
         #[arg(long)]
         data: PathBuf,
     },
 }
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -77,9 +76,8 @@ async fn serve(role: Role) -> Result<(), BoxError> {
         } => {
             let config = ServiceConfig {
                 service_kind: name,
-                cluster: CLUSTER.parse()?,
+                cluster: Cluster::new(CLUSTER, coordinators)?,
                 listen: listen.to_string(),
-                coordinators: coordinators.iter().map(Address::to_string).collect(),
                 data,
                 crashes: CrashPlan::from_environment()?,
             };

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tower::Layer as _;
-use unanimo_core::{ClusterId, IdError};
-use unanimo_participant::{JoinLayer, Participant, ParticipantOptions, StartError, StopReason};
+use unanimo::participant::{StartError, StopReason};
+use unanimo::{Cluster, ClusterError, JoinLayer, Participant};
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
 use unanimo_transport::{Acceptor, Keepalive};
 
@@ -26,11 +26,9 @@ pub struct ServiceConfig {
     /// The service to run.
     pub service_kind: ServiceKind,
     /// The service's cluster.
-    pub cluster: ClusterId,
+    pub cluster: Cluster,
     /// Listen address, which is also the advertised one, as `host:port`.
     pub listen: String,
-    /// Every coordinator node as `host:port`.
-    pub coordinators: Vec<String>,
     /// The folder for the state that survives a restart.
     pub data: PathBuf,
     /// The crash to inject.
@@ -74,7 +72,7 @@ pub enum ServiceError {
     Inventory(#[from] InventoryError),
     /// The name is invalid.
     #[error(transparent)]
-    Name(#[from] IdError),
+    Name(#[from] ClusterError),
     /// The participant failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -97,13 +95,10 @@ pub async fn run(config: ServiceConfig) -> Result<(), ServiceError> {
             source,
         })?;
     let inventory = open(config.service_kind, &config.data)?;
-    let options = ParticipantOptions::new(
-        config.cluster,
-        config.service_kind.as_str().parse()?,
-        config.listen,
-        config.coordinators,
-        config.data.join("participant"),
-    );
+    let options = config
+        .cluster
+        .participant(config.service_kind.as_str(), config.listen)?;
+    let options = options.with_folder(config.data.join("participant"));
     // `Participant::start` returns once the holds of all prepared transactions are restored.
     let participant = Participant::start(options, inventory.clone()).await?;
     tracing::info!(service = %config.service_kind, "serving");

@@ -2,8 +2,7 @@
 
 use prost::Message as _;
 use tonic::{Request, Response, Status};
-use unanimo_core::TransactionId;
-use unanimo_participant::{Enlistment, Participant};
+use unanimo::{Enlistment, Participant, TransactionId};
 
 use crate::crash::{CrashPlan, CrashPoint};
 use crate::inventory::{Inventory, price_cents};

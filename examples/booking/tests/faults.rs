@@ -1,5 +1,5 @@
-//! Crashes every service at every step of a transaction. Each journey has to be booked at all three services
-//! or at none, and its traveller has to receive the right outcome.
+//! Crashes every service at every step of a transaction. Each journey has to be booked once, at all three
+//! services.
 
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
@@ -16,14 +16,14 @@ use unanimo_harness::wait_until;
 const JOURNEYS: usize = 6;
 const CONCURRENCY: usize = 3;
 /// Attempts of each case: on a busy machine a coordinator may retry an earlier call, which then triggers the
-/// crash instead of the second journey's call.
+/// crash before any journey has begun.
 const ATTEMPTS: usize = 5;
 
-/// Orders with unused cards.
-fn travellers(service_kind: ServiceKind, point: CrashPoint, attempt: usize) -> Vec<Order> {
+/// Orders of new travellers, with unused cards.
+fn travellers(service_kind: ServiceKind, point: CrashPoint) -> Vec<Order> {
     let order = |number: usize| Order {
-        traveller: format!("traveller-{number}"),
-        card: format!("{service_kind}-{point}-{attempt}-{number}"),
+        traveller: format!("{service_kind}-{point}-{number}"),
+        card: format!("{service_kind}-{point}-{number}"),
     };
     (0..JOURNEYS).map(order).collect()
 }
@@ -37,12 +37,12 @@ async fn restart_after_crash(deployment: &mut Deployment, service_kind: ServiceK
     deployment.restart(service_kind, None).unwrap();
 }
 
-/// Crashes a service at a point. Returns false if another attempt is needed: a retried call may have
-/// triggered the crash before the second journey had a prepared branch.
+/// Crashes a service at a point. Returns false if another attempt is needed: a retried call has
+/// triggered the crash before any journey.
 async fn crash_at_point(
     deployment: &mut Deployment,
     travel: &RunClient,
-    (service_kind, point, attempt): (ServiceKind, CrashPoint, usize),
+    (service_kind, point): (ServiceKind, CrashPoint),
     outcomes: &mut Vec<Outcome>,
 ) -> bool {
     let what = format!("{service_kind} {point}");
@@ -57,36 +57,21 @@ async fn crash_at_point(
         travel.until_quiescent(deployment).await.unwrap();
         return false;
     }
-    let orders = travellers(service_kind, point, attempt);
-    // For crash points after the vote, journeys run one at a time, because the checks depend on which journey
-    // triggers the crash.
-    let concurrency = if point.is_before_promise() { CONCURRENCY } else { 1 };
     let (results, ()) = tokio::join!(
-        travel.book(orders, concurrency),
+        travel.book(travellers(service_kind, point), CONCURRENCY),
         restart_after_crash(deployment, service_kind, &what)
     );
     travel.until_quiescent(deployment).await.unwrap();
-    let is = |kind: fn(&Outcome) -> bool| results.iter().map(kind).collect::<Vec<_>>();
-    let booked = is(|outcome| matches!(outcome, Outcome::Booked(_)));
-    let failed = is(|outcome| matches!(outcome, Outcome::Failed(..)));
-    let unknown = is(|outcome| matches!(outcome, Outcome::Unknown(..)));
-    assert!(!unknown.contains(&true), "{what}: {results:?}");
-    let kept = if point.is_before_promise() {
-        // The effect of the call is unknown, so the journey is aborted.
-        assert!(failed.contains(&true), "{what}: {results:?}");
-        true
-    } else {
-        // Prepared and decided branches survive. The first journey is booked, even if it triggered the crash.
-        assert!(booked[0], "{what}: {results:?}");
-        booked[1]
-    };
+    // A crash before the vote costs an attempt, and a crash after it only time.
+    let is_booked = |outcome: &Outcome| matches!(outcome, Outcome::Booked(_));
+    assert!(results.iter().all(is_booked), "{what}: {results:?}");
     outcomes.extend(results);
     let ledgers = travel.ledgers().await.unwrap();
     assert_eq!(audit(outcomes, &ledgers), [], "{what}");
     for service_kind in ServiceKind::ALL {
         assert_eq!(travel.status(service_kind).await.unwrap().violations, 0, "{what}");
     }
-    kept
+    true
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,26 +84,15 @@ async fn journeys_are_atomic_at_every_crash_point() {
     for service_kind in ServiceKind::ALL {
         for point in CrashPoint::ALL {
             let mut attempt = 1;
-            while !crash_at_point(
-                &mut deployment,
-                &travel,
-                (service_kind, point, attempt),
-                &mut outcomes,
-            )
-            .await
-            {
+            while !crash_at_point(&mut deployment, &travel, (service_kind, point), &mut outcomes).await {
                 assert!(
                     attempt < ATTEMPTS,
-                    "{service_kind} {point}: no attempt kept its prepared branch"
+                    "{service_kind} {point}: each crash came before the journeys"
                 );
                 attempt += 1;
             }
         }
     }
-    let booked = outcomes
-        .iter()
-        .filter(|outcome| matches!(outcome, Outcome::Booked(_)));
-    assert!(booked.count() > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

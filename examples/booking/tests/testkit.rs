@@ -7,7 +7,7 @@ use booking::inventory::{CARD_LIMIT_CENTS, Inventory};
 use booking::wire::Claim;
 use bytes::Bytes;
 use prost::Message as _;
-use unanimo_testkit::{OpenError, Operations, Service, Storage};
+use unanimo::testkit::{OpenError, Operations, Service, Storage};
 
 struct Payment;
 
@@ -49,7 +49,7 @@ impl Service for Payment {
 
 #[test]
 fn the_inventory_passes_the_testkit() {
-    let matrix = unanimo_testkit::test(|| Payment);
+    let matrix = unanimo::testkit::test(|| Payment);
     println!("{matrix}");
     matrix.assert_all_passed();
 }

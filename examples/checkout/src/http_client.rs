@@ -11,7 +11,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde::Serialize;
 use tokio::time::timeout;
-use unanimo_messages::BoxError;
+use unanimo::BoxError;
 
 /// Timeout of a request: longer than the shop may take, and shorter than the timeout of a message's handler.
 const TIMEOUT: Duration = Duration::from_secs(40);

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use checkout::demo::{Deployment, Plan, Process, run};
 use checkout::{order_service, outside, payment_service, stock_service};
 use clap::{Parser, Subcommand, ValueEnum as _};
+use unanimo::BoxError;
 use unanimo_harness::{run_coordinator, run_example};
-use unanimo_messages::BoxError;
 
 /// Simulates customers who click twice on their orders, kills all processes in turn, and audits the effects
 /// of the orders.

@@ -6,14 +6,12 @@ use std::future::pending;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::net::TcpListener;
-use unanimo_client::Client;
-use unanimo_messages::{
-    BoxError, Consumer, Database as _, Inbox, Message, PostgresConnection, PostgresConnector,
-    create_consumer_tables,
+use unanimo::messages::{
+    Consumer, Database as _, Inbox, Message, PostgresConnection, PostgresConnector, create_consumer_tables,
 };
-use unanimo_messages_nats::{NatsOptions, NatsSubscriber, Start};
-use unanimo_participant::{Participant, ParticipantOptions};
-use unanimo_postgres::{Postgres, Sql, Vote};
+use unanimo::nats::{NatsOptions, NatsSubscriber, Start};
+use unanimo::postgres::{Postgres, Sql};
+use unanimo::{BoxError, Cluster, Participant, Vote};
 
 use crate::http_client::HttpClient;
 use crate::payment_service::RECEIVED;
@@ -108,20 +106,16 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     let mut sql = database.connect().await?;
     sql.batch_execute(include_str!("../schema/orders.sql")).await?;
     create_consumer_tables(&mut sql).await?;
-    unanimo_http::create_tables(&mut sql).await?;
+    unanimo::http_keys::create_tables(&mut sql).await?;
 
-    let (cluster, name) = ("shop".parse()?, "orders".parse()?);
-    let mut options =
-        ParticipantOptions::without_folder(cluster, name, &settings.listen, &settings.coordinators);
+    let cluster = Cluster::new("shop", &settings.coordinators)?;
+    let mut options = cluster.participant("orders", &settings.listen)?;
     options.in_flight = IN_FLIGHT;
-    let orders = Postgres::connect(&settings.database, &options)
-        .await?
-        .operation(record);
-    let participant = Participant::start(options, orders).await?;
-    let listener = TcpListener::bind(&settings.listen).await?;
+    let orders = Postgres::connect(&settings.database, &options).await?;
+    let participant = Participant::spawn(options, orders.on("record", record)).await?;
 
     let shop = Shop {
-        client: Client::connect("shop".parse()?, &settings.coordinators)?,
+        client: cluster.client()?,
         database: database.clone(),
     };
     let router = match settings.without_keys {
@@ -142,7 +136,7 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     let handler =
         async move |sql: &mut PostgresConnection, received: Message| mailer.send_mail(sql, received).await;
     tokio::select! {
-        served = participant.serve(listener, pending()) => served?,
+        served = participant.wait() => served?,
         served = axum::serve(customers, router) => served?,
         () = consumer.run_in_transaction(handler, pending()) => {}
     }

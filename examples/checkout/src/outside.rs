@@ -8,11 +8,11 @@ use axum::routing::post;
 use axum::{Json, Router};
 use serde::Deserialize;
 use tokio::net::TcpListener;
-use unanimo_core::error_chain;
-use unanimo_http::{
+use unanimo::http_keys::{
     BoxError, Caller, Database as _, Idempotency, PostgresConnection, PostgresConnector, Transaction,
     create_tables,
 };
+use unanimo_core::error_chain;
 
 const CHARGES: &str = "create table if not exists charges (customer text not null, cents bigint not null)";
 const MAILS: &str = "create table if not exists mails (customer text not null, content text not null)";

@@ -4,14 +4,13 @@
 use std::future::pending;
 
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpListener;
-use unanimo_messages::{
-    BoxError, Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector,
-    Relay, RelayOptions, create_consumer_tables,
+use unanimo::messages::{
+    Consumer, Database as _, Event, Inbox, Message, Outbox, PostgresConnection, PostgresConnector, Relay,
+    RelayOptions, create_consumer_tables,
 };
-use unanimo_messages_nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
-use unanimo_participant::{Participant, ParticipantOptions};
-use unanimo_postgres::{Postgres, Sql, Vote};
+use unanimo::nats::{NatsOptions, NatsPublisher, NatsSubscriber, Start};
+use unanimo::postgres::{Postgres, Sql};
+use unanimo::{BoxError, Cluster, Participant, Vote};
 
 use crate::http_client::HttpClient;
 
@@ -111,15 +110,11 @@ pub async fn run(settings: PaymentServiceSettings) -> Result<(), BoxError> {
     let publisher = NatsPublisher::new(NatsOptions::new(&settings.broker));
     let _relay = Relay::start(RelayOptions::new(&settings.database, "payments"), publisher).await?;
 
-    let (cluster, name) = ("shop".parse()?, "payments".parse()?);
-    let mut options =
-        ParticipantOptions::without_folder(cluster, name, &settings.listen, &settings.coordinators);
+    let cluster = Cluster::new("shop", &settings.coordinators)?;
+    let mut options = cluster.participant("payments", &settings.listen)?;
     options.in_flight = IN_FLIGHT;
-    let payments = Postgres::connect(&settings.database, &options)
-        .await?
-        .operation(promise);
-    let participant = Participant::start(options, payments).await?;
-    let listener = TcpListener::bind(&settings.listen).await?;
+    let payments = Postgres::connect(&settings.database, &options).await?;
+    let participant = Participant::spawn(options, payments.on("promise", promise)).await?;
 
     let mut options = NatsOptions::new(&settings.broker);
     // The first payment may be due before this service subscribes.
@@ -135,7 +130,7 @@ pub async fn run(settings: PaymentServiceSettings) -> Result<(), BoxError> {
     );
     let handler = async move |sql: &mut PostgresConnection, due: Message| cashier.charge(sql, due).await;
     tokio::select! {
-        served = participant.serve(listener, pending()) => served?,
+        served = participant.wait() => served?,
         () = consumer.run_in_transaction(handler, pending()) => {}
     }
     Ok(())

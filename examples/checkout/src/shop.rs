@@ -1,7 +1,6 @@
 //! The web shop: takes orders, and shows their progress.
 
-use std::error::Error;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
@@ -12,15 +11,11 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::sleep;
-use unanimo_client::{
-    AbortReason, Client, Decision, ErrorReason, IdempotencyKey, Operation, ParticipantId, SubmitError,
-    TransactionId,
-};
+use unanimo::client::ErrorReason;
+use unanimo::http_keys::{Caller, Idempotency};
+use unanimo::messages::{Database as _, PostgresConnector};
+use unanimo::{BoxError, Client, IdempotencyKey, KeyStatus, Outcome, SubmitError};
 use unanimo_core::error_chain;
-use unanimo_core::participant::Backoff;
-use unanimo_http::{Caller, Idempotency};
-use unanimo_messages::{BoxError, Database as _, PostgresConnector};
 use uuid::Uuid;
 
 use crate::page::{self, Progress};
@@ -28,9 +23,6 @@ use crate::page::{self, Progress};
 /// How long an order is retried while a service is busy or down. The idempotency layer's own timeout is 30
 /// seconds.
 const TIMEOUT: Duration = Duration::from_secs(20);
-
-const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The price list, in cents.
 const PRICES: [(&str, i64); 3] = [("lamp", 4900), ("chair", 12_900), ("table", 89_900)];
@@ -107,103 +99,53 @@ async fn order(
 pub async fn answer(client: &Client, key: &IdempotencyKey, basket: &Basket) -> Response {
     let order = basket.order();
     match place(client, key, order.as_ref()).await {
-        Ok((id, Decision::Commit)) => {
-            let location = format!("/orders/{id}");
-            (StatusCode::CREATED, [(LOCATION, location)], id.to_string()).into_response()
+        Ok(Outcome::Committed(done)) => {
+            let id = done.transaction.to_string();
+            (StatusCode::CREATED, [(LOCATION, format!("/orders/{id}"))], id).into_response()
         }
-        Ok((_, Decision::Abort(reason))) if reason.may_succeed_later() => {
-            (StatusCode::SERVICE_UNAVAILABLE, reason.to_string()).into_response()
-        }
-        Ok((_, Decision::Abort(_))) if order.is_none() => {
+        Ok(Outcome::Refused(_)) if order.is_none() => {
             let choice = "enter a name of at most 100 characters, and choose 1 to 10 of: lamp, chair, table";
             (StatusCode::BAD_REQUEST, choice).into_response()
         }
-        Ok((_, Decision::Abort(reason))) => (StatusCode::CONFLICT, refusal(reason)).into_response(),
-        Err(error) if is_mismatch(&*error) => {
-            // An earlier request with this key got no answer, but may have succeeded. The price is part of
-            // the order, and may have changed since then.
-            let message = "this key may have placed an order with a different basket or price; ask the shop before using a new key";
-            (StatusCode::UNPROCESSABLE_ENTITY, message).into_response()
+        Ok(Outcome::Refused(refused)) => (StatusCode::CONFLICT, refused.refusal.to_string()).into_response(),
+        Ok(Outcome::Failed(failure)) => {
+            (StatusCode::SERVICE_UNAVAILABLE, failure.to_string()).into_response()
         }
         Err(error) => {
             let error = error_chain(&*error);
             tracing::warn!(%key, error, "order outcome unknown; a retry with the same key returns it");
-            (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "order outcome unknown; retry with the same idempotency key",
-            )
-                .into_response()
+            let advice = "order outcome unknown; retry with the same idempotency key";
+            (StatusCode::SERVICE_UNAVAILABLE, advice).into_response()
         }
-    }
-}
-
-/// Whether the key was used for another order, whose outcome the customer has not received.
-fn is_mismatch(error: &(dyn Error + Send + Sync + 'static)) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(SubmitError::Refused {
-            reason: ErrorReason::RequestMismatch,
-            ..
-        })
-    )
-}
-
-/// The reason that the customer sees.
-fn refusal(reason: AbortReason) -> String {
-    match reason {
-        AbortReason::VotedNo { reason, .. } => reason.to_string(),
-        // For example a presumed abort after a leader change. The customer can try again with a new key.
-        _ => "the order was interrupted; please order again".to_owned(),
     }
 }
 
 /// Places an order at all services, or at none. The transaction's id becomes the order's number.
 ///
 /// `None` stands for an order that the shop does not take, which the order service refuses. The transaction
-/// is submitted nevertheless, because the key may belong to an order that was placed before the price list
-/// changed.
-async fn place(
-    client: &Client,
-    key: &IdempotencyKey,
-    order: Option<&Value>,
-) -> Result<(TransactionId, Decision), BoxError> {
-    let operation = |json: Value| Operation::new(json.to_string());
-    let mut branches: Vec<(ParticipantId, Operation)> = vec![("orders".parse()?, operation(json!(order)))];
+/// runs nevertheless, because an earlier request with the key may have read an earlier price list. Only one of
+/// the two gets the key.
+async fn place(client: &Client, key: &IdempotencyKey, order: Option<&Value>) -> Result<Outcome, BoxError> {
+    let mut transaction = client.transaction(key).call("orders", "record", order);
     if let Some(order) = order {
-        // Each service gets only its own fields, because it refuses those that it does not know.
+        // Each service gets only its own fields, because it does not understand others.
         let payment = json!({ "customer": order["customer"], "cents": order["cents"] });
         let goods =
             json!({ "customer": order["customer"], "item": order["item"], "quantity": order["quantity"] });
-        branches.push(("payments".parse()?, operation(payment)));
-        branches.push(("stock".parse()?, operation(goods)));
+        transaction = transaction
+            .call("payments", "promise", payment)
+            .call("stock", "take", goods);
     }
-    let (begun, deadline) = (client.new_transaction(), Instant::now() + TIMEOUT);
-    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-    let mut attempt = 1;
-    loop {
-        // An idempotency key always returns its first outcome, even an abort caused by a busy service, so
-        // each attempt needs its own key. A retried request derives the same keys, and so gets the same
-        // outcomes in the same order.
-        let key = IdempotencyKey::new(&format!("{key} {attempt}"))?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        let (id, decision) = client.submit_with_key(&key, branches.clone(), left).await?;
-        match decision {
-            Decision::Abort(reason) if reason.may_succeed_later() && Instant::now() < deadline => {
-                sleep(backoff_after(id, begun, &mut backoff)).await;
-                attempt += 1;
-            }
-            decision => return Ok((id, decision)),
-        }
-    }
-}
-
-/// The backoff after an attempt that aborted for a transient reason. It is zero if the attempt's id is below
-/// `begun`: ids rise with time, so an earlier request made that attempt and has already backed off. If a
-/// retried request backed off again for each old attempt, it might never reach a new one.
-pub fn backoff_after(attempt: TransactionId, begun: TransactionId, backoff: &mut Backoff) -> Duration {
-    match attempt < begun {
-        true => Duration::ZERO,
-        false => backoff.next_delay(),
+    match transaction.timeout(TIMEOUT).run().await {
+        // The prices have changed since an earlier request, whose response was lost. Its outcome stands.
+        Err(SubmitError::Refused {
+            reason: ErrorReason::RequestMismatch,
+            ..
+        }) => match client.look_up(key, TIMEOUT).await? {
+            KeyStatus::Decided(outcome) => Ok(outcome),
+            KeyStatus::Undecided(_) | KeyStatus::Unused => Err("an earlier request is undecided".into()),
+        },
+        outcome => Ok(outcome?),
     }
 }
 

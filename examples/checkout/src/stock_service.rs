@@ -1,13 +1,10 @@
 //! The stock service, on MariaDB. It reserves the goods of an order, and confirms or cancels the reservation
 //! after the decision.
 
-use std::future::pending;
-
 use serde::Deserialize;
-use tokio::net::TcpListener;
-use unanimo_mariadb::mysql_async::prelude::*;
-use unanimo_mariadb::{BoxError, Connector, MariaDb, Reservation, Sql, Vote};
-use unanimo_participant::{Participant, ParticipantOptions};
+use unanimo::mariadb::mysql_async::prelude::*;
+use unanimo::mariadb::{Connector, MariaDb, Reservation, Sql};
+use unanimo::{BoxError, Cluster, Participant, Vote};
 
 /// The settings of the service.
 #[derive(Debug, clap::Args)]
@@ -31,12 +28,19 @@ struct Goods {
     quantity: u32,
 }
 
+/// The service's operations, by name.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    Take(Goods),
+}
+
 struct Stock;
 
 impl Reservation for Stock {
-    type Operation = Goods;
+    type Operation = Request;
 
-    async fn reserve(&self, sql: &mut Sql, goods: &Goods) -> Result<Vote, BoxError> {
+    async fn reserve(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<Vote, BoxError> {
         let take = "update stock set free = free - ? where item = ? and free >= ?";
         sql.exec_drop(take, (goods.quantity, &goods.item, goods.quantity))
             .await?;
@@ -46,14 +50,14 @@ impl Reservation for Stock {
         })
     }
 
-    async fn confirm(&self, sql: &mut Sql, goods: &Goods) -> Result<(), BoxError> {
+    async fn confirm(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<(), BoxError> {
         let id = sql.transaction().to_string();
         let deliver = "insert into deliveries (id, customer, item, quantity) values (?, ?, ?, ?)";
         let values = (id, &goods.customer, &goods.item, goods.quantity);
         Ok(sql.exec_drop(deliver, values).await?)
     }
 
-    async fn cancel(&self, sql: &mut Sql, goods: &Goods) -> Result<(), BoxError> {
+    async fn cancel(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<(), BoxError> {
         let put_back = "update stock set free = free + ? where item = ?";
         Ok(sql.exec_drop(put_back, (goods.quantity, &goods.item)).await?)
     }
@@ -65,12 +69,10 @@ pub async fn run(settings: StockServiceSettings) -> Result<(), BoxError> {
     sql.query_drop(include_str!("../schema/stock.sql")).await?;
     sql.disconnect().await?;
 
-    let (cluster, name) = ("shop".parse()?, "stock".parse()?);
-    let options = ParticipantOptions::without_folder(cluster, name, &settings.listen, &settings.coordinators);
-    let stock = MariaDb::connect(&settings.database, &options)
+    let options = Cluster::new("shop", &settings.coordinators)?.participant("stock", &settings.listen)?;
+    let stock = MariaDb::connect(&settings.database, &options).await?;
+    Ok(Participant::spawn(options, stock.reservation(Stock))
         .await?
-        .reservation(Stock);
-    let participant = Participant::start(options, stock).await?;
-    let listener = TcpListener::bind(&settings.listen).await?;
-    Ok(participant.serve(listener, pending()).await?)
+        .wait()
+        .await?)
 }

@@ -6,14 +6,10 @@ mod browser;
 mod price_list;
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use checkout::demo::{Answer, Answers, Books, Effects, audit};
 use checkout::page::{self, Progress};
-use checkout::shop::backoff_after;
 use serde_json::{Value, json};
-use unanimo_client::TransactionId;
-use unanimo_core::participant::Backoff;
 
 #[test]
 fn a_double_click_is_deduplicated_only_with_keys() {
@@ -89,18 +85,6 @@ fn the_audit_finds_every_violation() {
     }
     let nothing = audit(&Answers::new(), &Books::new());
     assert!(nothing.violations[0].contains("proves nothing"), "{nothing:?}");
-}
-
-#[test]
-fn a_retried_request_skips_the_backoff_of_earlier_attempts() {
-    let id = |time: u32| -> TransactionId {
-        let text = format!("019b4a51-{time:04}-7000-8000-000000000001");
-        text.parse().unwrap()
-    };
-    let delay = Duration::from_millis(10);
-    let mut backoff = Backoff::new(delay, delay);
-    assert_eq!(backoff_after(id(1), id(2), &mut backoff), Duration::ZERO);
-    assert_eq!(backoff_after(id(3), id(2), &mut backoff), delay);
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use orders::demo::{Shop, run};
 use orders::{order_service, stock_service};
+use unanimo::{BoxError, Cluster};
 use unanimo_harness::{run_coordinator, run_example};
-use unanimo_postgres_sqlx::BoxError;
 
 /// Places orders at a service on PostgreSQL and a service on MariaDB, kills both under load, and compares
 /// their databases.
@@ -69,10 +69,12 @@ async fn serve(role: Role) -> Result<(), BoxError> {
     match role {
         Role::Coordinator { config } => run_coordinator(&config).await,
         Role::OrderService(service) => {
-            order_service::run(&service.database, &service.listen, service.coordinators).await
+            let cluster = Cluster::new("shop", service.coordinators)?;
+            order_service::run(&cluster, &service.database, &service.listen).await
         }
         Role::StockService { service, data } => {
-            stock_service::run(&service.database, &service.listen, service.coordinators, &data).await
+            let cluster = Cluster::new("shop", service.coordinators)?;
+            stock_service::run(&cluster, &service.database, &service.listen, &data).await
         }
     }
 }

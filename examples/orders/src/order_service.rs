@@ -1,13 +1,11 @@
 //! The order service. It stores orders in PostgreSQL, through sqlx.
 
-use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Deserialize;
 use sqlx::{Connection as _, PgConnection, query, raw_sql};
-use tokio::net::TcpListener;
-use unanimo_participant::{Participant, ParticipantOptions};
-use unanimo_postgres_sqlx::{BoxError, Postgres, Vote};
+use unanimo::sqlx::Postgres;
+use unanimo::{BoxError, Cluster, Participant, Vote};
 
 /// The files that create the tables, in order. sqlx has its own migrator, behind its `migrate` feature.
 const MIGRATIONS: [(&str, &str); 2] = [
@@ -33,8 +31,7 @@ struct Order {
 /// Records an order. PostgreSQL commits the row once the stock service has promised the goods, too.
 async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> {
     if !IS_MIGRATED.load(Ordering::Relaxed) {
-        // The prefix `busy:` makes the checkout retry.
-        return Ok(Vote::no("busy: migrating the database"));
+        return Ok(Vote::busy("migrating the database"));
     }
     query("insert into orders (number, customer, item, quantity) values ($1, $2, $3, $4)")
         .bind(order.number)
@@ -48,22 +45,16 @@ async fn record(sql: &mut PgConnection, order: Order) -> Result<Vote, BoxError> 
 
 /// Runs the service at this address until an error stops it. All state is in the database, so several of
 /// these processes may run.
-pub async fn run(database: &str, address: &str, coordinators: Vec<String>) -> Result<(), BoxError> {
-    let (cluster, name) = ("shop".parse()?, "orders".parse()?);
-    let options = ParticipantOptions::without_folder(cluster, name, address, coordinators);
-
-    let orders = Postgres::connect(database, &options).await?.operation(record);
-    let listener = TcpListener::bind(address).await?;
-    let participant = Participant::start(options, orders).await?;
+pub async fn run(cluster: &Cluster, database: &str, address: &str) -> Result<(), BoxError> {
+    let options = cluster.participant("orders", address)?;
+    let orders = Postgres::connect(database, &options).await?.on("record", record);
+    let orders = Participant::spawn(options, orders).await?;
     // The participant serves while the migrations run, because DDL waits for the transactions that the
     // previous process left prepared, and only a running participant can end them.
-    let serving = async {
-        participant
-            .serve(listener, pending())
-            .await
-            .map_err(BoxError::from)
-    };
-    tokio::try_join!(serving, migrate(database))?;
+    tokio::try_join!(
+        async { orders.wait().await.map_err(BoxError::from) },
+        migrate(database)
+    )?;
     Ok(())
 }
 

@@ -1,15 +1,13 @@
 //! The stock service, on MariaDB. It reserves the goods of an order, and cancels the reservation if the order
 //! fails.
 
-use std::future::pending;
 use std::path::Path;
 
 use serde::Deserialize;
-use tokio::net::TcpListener;
-use unanimo_mariadb::mysql_async::params;
-use unanimo_mariadb::mysql_async::prelude::*;
-use unanimo_mariadb::{BoxError, Connector, MariaDb, Reservation, Sql, Vote};
-use unanimo_participant::{Participant, ParticipantOptions};
+use unanimo::mariadb::mysql_async::params;
+use unanimo::mariadb::mysql_async::prelude::*;
+use unanimo::mariadb::{Connector, MariaDb, Reservation, Sql};
+use unanimo::{BoxError, Cluster, Participant, Vote};
 
 /// The files that create the tables, in order.
 const MIGRATIONS: [(&str, &str); 2] = [
@@ -28,13 +26,20 @@ struct Goods {
     quantity: u32,
 }
 
+/// The service's operations, by name.
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    Take(Goods),
+}
+
 struct Stock;
 
 impl Reservation for Stock {
-    type Operation = Goods;
+    type Operation = Request;
 
     /// Reserves the goods, before the decision.
-    async fn reserve(&self, sql: &mut Sql, goods: &Goods) -> Result<Vote, BoxError> {
+    async fn reserve(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<Vote, BoxError> {
         let take = "update stock set free = free - :quantity where item = :item and free >= :quantity";
         let values = params! { "quantity" => goods.quantity, "item" => &goods.item };
         sql.exec_drop(take, values).await?;
@@ -45,7 +50,7 @@ impl Reservation for Stock {
     }
 
     /// Delivers the goods once the order is placed.
-    async fn confirm(&self, sql: &mut Sql, goods: &Goods) -> Result<(), BoxError> {
+    async fn confirm(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<(), BoxError> {
         let deliver = "insert into deliveries (order_number, item, quantity) values (?, ?, ?)";
         Ok(sql
             .exec_drop(deliver, (goods.order, &goods.item, goods.quantity))
@@ -53,7 +58,7 @@ impl Reservation for Stock {
     }
 
     /// Puts the goods back if the order fails.
-    async fn cancel(&self, sql: &mut Sql, goods: &Goods) -> Result<(), BoxError> {
+    async fn cancel(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<(), BoxError> {
         let put_back = "update stock set free = free + ? where item = ?";
         Ok(sql.exec_drop(put_back, (goods.quantity, &goods.item)).await?)
     }
@@ -61,24 +66,15 @@ impl Reservation for Stock {
 
 /// Runs the service at this address until an error stops it. `data` is the folder for the participant's
 /// journal, which no other process may use.
-pub async fn run(
-    database: &str,
-    address: &str,
-    coordinators: Vec<String>,
-    data: &Path,
-) -> Result<(), BoxError> {
+pub async fn run(cluster: &Cluster, database: &str, address: &str, data: &Path) -> Result<(), BoxError> {
     migrate(database).await?;
-    let (cluster, name) = ("shop".parse()?, "stock".parse()?);
-    let options = ParticipantOptions::new(cluster, name, address, coordinators, data);
-
+    let options = cluster.participant("stock", address)?.with_folder(data);
     let stock = MariaDb::connect(database, &options).await?.reservation(Stock);
-    let listener = TcpListener::bind(address).await?;
-    let participant = Participant::start(options, stock).await?;
-    Ok(participant.serve(listener, pending()).await?)
+    Ok(Participant::spawn(options, stock).await?.wait().await?)
 }
 
 /// Applies the migrations that the database does not have yet.
-async fn migrate(database: &str) -> Result<(), BoxError> {
+pub async fn migrate(database: &str) -> Result<(), BoxError> {
     let mut sql = Connector::new(database, None, None)?.connect().await?;
     sql.query_drop("create table if not exists migrations (name varchar(100) primary key) engine = InnoDB")
         .await?;

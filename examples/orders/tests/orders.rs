@@ -4,18 +4,17 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use orders::checkout::{CustomerOrder, place, place_until};
-use orders::demo::{Answers, Books, Process, Shop, audit, open};
+use orders::checkout::{CustomerOrder, purchase};
+use orders::demo::{Answer, Answers, Books, Process, Shop, audit, open};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, query_scalar, raw_sql};
 use tempfile::TempDir;
-use unanimo_client::{AbortReason, Client, ClientOptions, Decision};
+use unanimo::mariadb::Connector;
+use unanimo::mariadb::mysql_async::prelude::Queryable as _;
+use unanimo::{Client, Outcome, SubmitError};
 use unanimo_harness::{Flavor, MariaDbServer, make_certificates};
-use unanimo_mariadb::Connector;
-use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_transport::TcpConnector;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_orders");
 
@@ -36,6 +35,11 @@ fn lamp_order(number: i64, quantity: u32) -> CustomerOrder {
         item: "lamp".to_owned(),
         quantity,
     }
+}
+
+/// Runs an order's transaction, and returns its outcome as text.
+async fn place(client: &Client, order: &CustomerOrder) -> String {
+    purchase(client, order).run().await.unwrap().to_string()
 }
 
 #[test]
@@ -61,9 +65,9 @@ fn orders_and_stock_agree_despite_kills() {
     let left = |item: &str| report["left"][item].as_i64().unwrap();
     assert!(left("lamp") < 3 && left("chair") < 3, "{report}");
     let refused = report["refused"].as_object().unwrap();
-    assert_eq!(refused.keys().collect::<Vec<_>>(), ["stock voted No: sold out"]);
+    assert_eq!(refused.keys().collect::<Vec<_>>(), ["stock refused: sold out"]);
     assert_eq!(
-        report["placed"].as_i64().unwrap() + refused["stock voted No: sold out"].as_i64().unwrap(),
+        report["placed"].as_i64().unwrap() + refused["stock refused: sold out"].as_i64().unwrap(),
         400
     );
 }
@@ -75,13 +79,9 @@ async fn a_sold_out_item_leaves_no_order() {
     let all = u32::try_from(lamps).unwrap();
     // A retry returns the first call's outcome.
     for _ in 0..2 {
-        assert_eq!(
-            place(&client, &lamp_order(1, all)).await.unwrap(),
-            Decision::Commit
-        );
+        assert_eq!(place(&client, &lamp_order(1, all)).await, "committed");
     }
-    let refused = place(&client, &lamp_order(2, 1)).await.unwrap();
-    assert_eq!(refused.to_string(), "Abort(stock voted No: sold out)");
+    assert_eq!(place(&client, &lamp_order(2, 1)).await, "stock refused: sold out");
     let books = shop.books().await.unwrap();
     assert_eq!(books.orders.keys().collect::<Vec<_>>(), [&1]);
     assert_eq!(books.deliveries, books.orders);
@@ -89,22 +89,25 @@ async fn a_sold_out_item_leaves_no_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timeout_is_never_reported_as_an_abort() {
+async fn an_order_that_times_out_is_placed_by_a_later_call() {
     let (_folder, mut shop, client) = open_shop().await;
     let order = lamp_order(1, 1);
-    // The first attempt aborts, because the stock service is down until after the voting deadline.
-    let mut options = ClientOptions::new("shop".parse().unwrap(), shop.coordinators());
-    options.voting_timeout = Some(Duration::from_millis(1));
-    let short_timeout_client = Client::new(options, TcpConnector::shared().as_ref()).unwrap();
     shop.kill(Process::StockService).unwrap();
-    place_until(&short_timeout_client, &order, Instant::now())
-        .await
-        .unwrap_err();
+    let first = purchase(&client, &order)
+        .timeout(Duration::from_secs(1))
+        .run()
+        .await;
+    let is_open = matches!(
+        first,
+        Ok(Outcome::Failed(_)) | Err(SubmitError::KeyUnknown { .. })
+    );
+    assert!(is_open, "{first:?}");
     shop.restart(Process::StockService).unwrap();
-    assert_eq!(place(&client, &order).await.unwrap(), Decision::Commit);
-    // This retry times out at the aborted attempt, before it reaches the committed one.
-    let error = place_until(&client, &order, Instant::now()).await.unwrap_err();
-    assert!(error.to_string().contains("outcome unknown"), "{error}");
+    assert_eq!(place(&client, &order).await, "committed");
+    assert_eq!(
+        shop.books().await.unwrap().deliveries[&1],
+        [("lamp".to_owned(), 1)]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,9 +131,9 @@ async fn a_migration_outlasts_a_promise_of_the_previous_process() {
         shop.restart(Process::StockService).unwrap();
     };
     let (placed, ()) = tokio::join!(place(&client, &order), deploy);
-    assert_eq!(placed.unwrap(), Decision::Commit);
+    assert_eq!(placed, "committed");
     // The new process takes orders once it has migrated.
-    assert_eq!(place(&client, &lamp_order(2, 1)).await.unwrap(), Decision::Commit);
+    assert_eq!(place(&client, &lamp_order(2, 1)).await, "committed");
     let index = query_scalar::<_, bool>("select to_regclass('orders_of_a_customer') is not null");
     assert!(index.fetch_one(&mut sql).await.unwrap());
 }
@@ -153,9 +156,7 @@ async fn the_stock_migrations_use_tls_and_ignore_the_defaults_of_the_server() {
         server.port(),
         file("root.crt")
     );
-    // The service ends after its migrations, because it cannot listen at this address.
-    let ended = orders::stock_service::run(&url, "no port", Vec::new(), folder.path()).await;
-    assert!(ended.is_err());
+    orders::stock_service::migrate(&url).await.unwrap();
     let mut sql = Connector::new(&url, None, None).unwrap().connect().await.unwrap();
     let query = "select (select count(*) from stock), (select count(*) from migrations), \
                  (select count(*) from information_schema.tables where table_schema = 'main' and engine <> 'InnoDB')";
@@ -173,8 +174,11 @@ fn the_audit_finds_every_violation() {
         prepared: 0,
     };
     let stock = [("lamp".to_owned(), 10)].into();
-    let refused = Some(Decision::Abort(AbortReason::Requested));
-    let answers: Answers = [(1, Some(Decision::Commit)), (2, None), (3, refused.clone())].into();
+    let (unknown, refused) = (
+        Answer::Unknown("timeout".into()),
+        Answer::Refused("sold out".into()),
+    );
+    let answers: Answers = [(1, Answer::Placed), (2, unknown), (3, refused)].into();
     assert_eq!(audit(&stock, &answers, &right), Vec::<String>::new());
     type Change = fn(&mut Books);
     let cases: [(Change, &[&str]); 7] = [

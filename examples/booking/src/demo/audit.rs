@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use unanimo_core::TransactionId;
+use unanimo::TransactionId;
 
 use crate::ServiceKind;
 use crate::inventory::{CARD_LIMIT_CENTS, price_cents};
@@ -83,14 +83,18 @@ pub fn audit(outcomes: &[Outcome], ledgers: &Ledgers) -> Vec<Violation> {
                     found.push(Violation::Lost(*transaction));
                 }
             }
-            Outcome::Refused(transaction, _) | Outcome::Failed(Some(transaction), _) => {
+            Outcome::Refused(transaction, _) | Outcome::Failed(transaction, _) => {
                 begun.insert(*transaction);
                 if !at(transaction).is_empty() {
                     found.push(Violation::Unwanted(*transaction));
                 }
             }
-            Outcome::Unknown(transaction, _) => drop(begun.insert(*transaction)),
-            Outcome::Failed(None, _) => {}
+            // Any one attempt of this traveller may have committed.
+            Outcome::Unknown { traveller, .. } => {
+                let mut claims = ledgers.values().flatten();
+                let own = claims.find(|(_, claim)| claim.traveller == *traveller);
+                begun.extend(own.map(|(transaction, _)| *transaction));
+            }
         }
     }
     for transaction in &in_ledgers {
@@ -143,9 +147,9 @@ mod tests {
         TransactionId::new(Timestamp::from_unix_ms(number), 0)
     }
 
-    fn claim(item: &str, amount: u64) -> Claim {
+    fn claim(number: u64, item: &str, amount: u64) -> Claim {
         Claim {
-            traveller: "ada".to_owned(),
+            traveller: format!("traveller-{number}"),
             item: item.to_owned(),
             amount,
         }
@@ -155,10 +159,10 @@ mod tests {
         let mut ledgers = Ledgers::new();
         for number in [1, 2] {
             let (seat, room) = (format!("seat-{number}"), format!("room-{number}"));
-            let paid = claim("card-1", price_cents(&seat) + price_cents(&room));
+            let paid = claim(number, "card-1", price_cents(&seat) + price_cents(&room));
             let claims = [
-                (ServiceKind::Seats, claim(&seat, 1)),
-                (ServiceKind::Hotel, claim(&room, 1)),
+                (ServiceKind::Seats, claim(number, &seat, 1)),
+                (ServiceKind::Hotel, claim(number, &room, 1)),
                 (ServiceKind::Payment, paid),
             ];
             for (service_kind, claim) in claims {
@@ -167,9 +171,12 @@ mod tests {
         }
         let outcomes = vec![
             Outcome::Booked(tx(1)),
-            Outcome::Unknown(tx(2), "?".to_owned()),
+            Outcome::Unknown {
+                traveller: "traveller-2".to_owned(),
+                error: "?".to_owned(),
+            },
             Outcome::Refused(tx(3), ServiceKind::Payment),
-            Outcome::Failed(None, "no coordinator".to_owned()),
+            Outcome::Failed(tx(4), "busy".to_owned()),
         ];
         (outcomes, ledgers)
     }

@@ -48,7 +48,7 @@ impl fmt::Display for Report {
         }
         let failed = self.count(|outcome| matches!(outcome, Outcome::Failed(..)));
         writeln!(f, "  failed               {failed:>6}")?;
-        let unknown = self.count(|outcome| matches!(outcome, Outcome::Unknown(..)));
+        let unknown = self.count(|outcome| matches!(outcome, Outcome::Unknown { .. }));
         writeln!(f, "  unknown              {unknown:>6}")?;
         writeln!(f, "in the ledgers")?;
         for (service_kind, ledger) in &self.ledgers {

@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
-use unanimo_client::{Client, ClientError, ClientOptions};
+use unanimo::{Cluster, ClusterError};
 use unanimo_core::IdError;
 use unanimo_harness::ProcessError;
 use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
@@ -33,12 +33,12 @@ pub enum RunError {
     /// A process failed, or was not ready before the timeout.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// The cluster's name is invalid.
+    /// A ledger has an invalid transaction id.
     #[error(transparent)]
-    Name(#[from] IdError),
+    Id(#[from] IdError),
     /// The client cannot be created.
     #[error(transparent)]
-    Client(#[from] ClientError),
+    Client(#[from] ClusterError),
     /// An address is invalid.
     #[error(transparent)]
     Address(#[from] BadAddress),
@@ -62,10 +62,9 @@ pub struct RunClient {
 impl RunClient {
     /// Connects lazily to the processes.
     pub fn new(deployment: &Deployment) -> Result<Self, RunError> {
-        let mut options = ClientOptions::new(CLUSTER.parse()?, deployment.coordinators());
+        let cluster = Cluster::new(CLUSTER, deployment.coordinators())?;
         // Long, so that a stalled disk or a service's restart does not time out a vote.
-        options.voting_timeout = Some(VOTING_TIMEOUT);
-        let client = Client::new(options, &TcpConnector::default())?;
+        let client = cluster.client_with(|options| options.voting_timeout = Some(VOTING_TIMEOUT))?;
         let mut ledgers = BTreeMap::new();
         for (&service_kind, address) in deployment.services() {
             let channel = TcpConnector::default().channel(address)?;

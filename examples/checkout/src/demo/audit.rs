@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
-use unanimo_messages::{BoxError, Connection as _, Database, MariaDbConnector, PostgresConnector, Row};
+use unanimo::messages::{BoxError, Connection as _, Database, MariaDbConnector, PostgresConnector, Row};
 
 use crate::demo::customers::{Answer, Answers};
 use crate::demo::deployment::Deployment;

@@ -9,12 +9,13 @@ use clap::ValueEnum;
 use http::StatusCode;
 use http::header::RETRY_AFTER;
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::block_in_place;
+use unanimo::messages::{BoxError, Database as _, PostgresConnector};
 use unanimo_harness::{
     Cluster, ClusterOptions, Flavor, MariaDbServer, NatsServer, PATIENCE, PostgresServer, ProcessError,
 };
-use unanimo_messages::{BoxError, Database as _, PostgresConnector};
 
 use crate::http_client::HttpClient;
 use crate::payment_service::{DUE, RECEIVED};
@@ -206,16 +207,16 @@ impl Deployment {
         Ok(())
     }
 
-    /// Waits until every process listens, which it does at the end of its startup. The database servers and
+    /// Waits until every process serves, which it does at the end of its startup. The database servers and
     /// the broker need no wait, because starting one blocks until it is ready.
     async fn wait_until_started(&mut self) -> Result<(), BoxError> {
-        // A process with both addresses binds the one for HTTP last.
+        // A process with both addresses serves the one for HTTP last.
         let mut addresses = self.grpc.clone();
         addresses.extend(self.http.clone());
         let have_started = async || -> Result<(), String> {
             for (process, address) in &addresses {
-                let connected = TcpStream::connect(address).await;
-                connected.map_err(|error| format!("{process} is not listening: {error}"))?;
+                let served = probe(address).await;
+                served.map_err(|error| format!("{process} is not serving: {error}"))?;
             }
             Ok(())
         };
@@ -298,4 +299,12 @@ impl Deployment {
         let command = vec![subcommand.to_owned(), format!("--database={database}")];
         self.cluster.start_service(process, [command, options].concat())
     }
+}
+
+/// Returns when the server has closed an empty connection. A mere connect proves too little, because a
+/// participant binds its address before it starts.
+async fn probe(address: &str) -> std::io::Result<()> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.shutdown().await?;
+    stream.read_to_end(&mut Vec::new()).await.map(drop)
 }

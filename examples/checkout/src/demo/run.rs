@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use tokio::task::JoinSet;
-use unanimo_messages::BoxError;
+use unanimo::BoxError;
 
 use crate::demo::audit::{audit, read_books};
 use crate::demo::customers::{Answer, Answers, click_twice};

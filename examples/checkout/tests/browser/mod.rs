@@ -20,9 +20,9 @@ const HAS_FORM: &str = "document.readyState === 'complete' && document.querySele
 /// A fake shop that records the page's requests.
 #[derive(Default)]
 struct Shop {
-    /// If true, the shop answers 422, as if its prices had changed since an earlier request. If false, it
+    /// If true, the shop answers 422, as if an earlier request had sent another basket. If false, it
     /// places each order.
-    has_new_prices: bool,
+    is_key_taken: bool,
     /// The statuses with which a simulated proxy refuses the next requests, popped from the end.
     refusals: Mutex<Vec<StatusCode>>,
     /// The number of items, by the key of the order.
@@ -64,7 +64,7 @@ async fn order(State(shop): State<Arc<Shop>>, headers: HeaderMap, Json(basket): 
     if let Some(status) = shop.refusals.lock().unwrap().pop() {
         return (status, "too many requests").into_response();
     }
-    match shop.has_new_prices {
+    match shop.is_key_taken {
         true => (StatusCode::UNPROCESSABLE_ENTITY, "another price").into_response(),
         false => (StatusCode::CREATED, [(LOCATION, "/orders/1")]).into_response(),
     }
@@ -123,7 +123,7 @@ async fn an_order_that_a_proxy_refuses_is_retried_with_its_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_outcome_is_shown_as_unknown_and_keeps_the_key() {
     let shop = Arc::new(Shop {
-        has_new_prices: true,
+        is_key_taken: true,
         ..Shop::default()
     });
     let mut browser = Chromium::open(&shop.serve().await);

@@ -2,13 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use unanimo_client::Decision;
-
 use crate::demo::books::{Books, ItemCount};
 
-/// The answer to each order. `None` if no answer arrived, in which case the order may or may not have been
-/// placed.
-pub type Answers = BTreeMap<i64, Option<Decision>>;
+/// What a customer has heard.
+#[derive(Clone, Debug)]
+pub enum Answer {
+    /// The order is placed.
+    Placed,
+    /// The order has no effect, for this reason.
+    Refused(String),
+    /// The order may or may not have been placed, because of this error.
+    Unknown(String),
+}
+
+/// The answer to each order.
+pub type Answers = BTreeMap<i64, Answer>;
 
 /// Returns all violations. Call it after the last transaction has ended. `stock` is the quantity of each item
 /// before the first order.
@@ -25,10 +33,10 @@ pub fn audit(stock: &BTreeMap<String, i64>, answers: &Answers, books: &Books) ->
             ));
         }
         match answers.get(&number) {
-            Some(Some(Decision::Commit)) if order.is_none() => {
+            Some(Answer::Placed) if order.is_none() => {
                 found.push(format!("lost: order {number} was placed, and is not recorded"));
             }
-            Some(Some(Decision::Abort(reason))) if order.is_some() => {
+            Some(Answer::Refused(reason)) if order.is_some() => {
                 found.push(format!(
                     "unwanted: order {number} was refused ({reason}), and is recorded"
                 ));

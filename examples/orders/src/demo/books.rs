@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use sqlx::{Connection as _, PgConnection, query_as, query_scalar};
-use unanimo_mariadb::mysql_async::Conn;
-use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_postgres_sqlx::BoxError;
+use unanimo::BoxError;
+use unanimo::mariadb::mysql_async::Conn;
+use unanimo::mariadb::mysql_async::prelude::Queryable as _;
 
 /// An item, and its quantity.
 pub type ItemCount = (String, i64);

@@ -4,10 +4,10 @@
 use std::fmt;
 use std::path::Path;
 
+use unanimo::BoxError;
 use unanimo_harness::{
     Cluster, ClusterOptions, Flavor, MariaDbServer, PATIENCE, PostgresServer, ProcessError,
 };
-use unanimo_postgres_sqlx::BoxError;
 
 use crate::demo::books::Books;
 

@@ -5,7 +5,7 @@ mod books;
 mod deployment;
 mod run;
 
-pub use audit::{Answers, audit};
+pub use audit::{Answer, Answers, audit};
 pub use books::{Books, ItemCount};
 pub use deployment::{Process, Shop};
 pub use run::{Report, open, run};

@@ -6,11 +6,10 @@ use std::fmt;
 use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use tokio::time::Instant;
-use unanimo_client::{Client, Decision};
-use unanimo_postgres_sqlx::BoxError;
+use unanimo::{BoxError, Client, Cluster, Outcome};
 
-use crate::checkout::{CustomerOrder, place};
-use crate::demo::audit::{Answers, audit};
+use crate::checkout::{CustomerOrder, purchase};
+use crate::demo::audit::{Answer, Answers, audit};
 use crate::demo::deployment::{Process, Shop};
 
 const ORDERS: u32 = 400;
@@ -23,7 +22,7 @@ const ITEMS: [&str; 4] = ["lamp", "chair", "table", "shelf"];
 
 /// Waits until the shop takes orders, and returns a client.
 pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
-    let client = Client::connect("shop".parse()?, shop.coordinators())?;
+    let client = Cluster::new("shop", shop.coordinators())?.client()?;
     // This order is always refused: by the cluster until both services have registered, and then by the stock
     // service.
     let first = CustomerOrder {
@@ -32,8 +31,13 @@ pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
         item: "nothing".to_owned(),
         quantity: 1,
     };
-    let place_first = async || place(&client, &first).await.map_err(|error| error.to_string());
-    shop.wait_until(place_first).await?;
+    let place_first = async || {
+        purchase(&client, &first)
+            .run()
+            .await
+            .map_err(|error| error.to_string())
+    };
+    let _refused = shop.wait_until(place_first).await?;
     Ok(client)
 }
 
@@ -42,16 +46,13 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
     let client = open(shop).await?;
     let stock = shop.books().await?.free;
     let started = Instant::now();
-    let (mut answers, mut unanswered, mut killed) = (Answers::new(), Vec::new(), Vec::new());
+    let (mut answers, mut killed) = (Answers::new(), Vec::new());
     let place_order = async |order: CustomerOrder| (order.number, place(&client, &order).await);
     let mut placing = stream::iter(orders())
         .map(place_order)
         .buffer_unordered(CUSTOMERS as usize);
     while let Some((number, answer)) = placing.next().await {
-        if let Err(error) = &answer {
-            unanswered.push(format!("order {number}: {error}"));
-        }
-        answers.insert(number, answer.ok());
+        answers.insert(number, answer);
         if let Some((_, service)) = KILLS.iter().find(|(after, _)| *after == answers.len()) {
             shop.restart(*service)?;
             killed.push(service.to_string());
@@ -59,11 +60,12 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
     }
     let seconds = started.elapsed().as_secs_f64();
     let books = shop.books().await?;
-    let (mut placed, mut refused) = (0, BTreeMap::new());
-    for answer in answers.values().flatten() {
+    let (mut placed, mut refused, mut unanswered) = (0, BTreeMap::new(), Vec::new());
+    for (number, answer) in &answers {
         match answer {
-            Decision::Commit => placed += 1,
-            Decision::Abort(reason) => *refused.entry(reason.to_string()).or_default() += 1,
+            Answer::Placed => placed += 1,
+            Answer::Refused(reason) => *refused.entry(reason.clone()).or_default() += 1,
+            Answer::Unknown(error) => unanswered.push(format!("order {number}: {error}")),
         }
     }
     Ok(Report {
@@ -76,6 +78,14 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
         violations: audit(&stock, &answers, &books),
         left: books.free,
     })
+}
+
+async fn place(client: &Client, order: &CustomerOrder) -> Answer {
+    match purchase(client, order).run().await {
+        Ok(Outcome::Committed(_)) => Answer::Placed,
+        Ok(aborted) => Answer::Refused(aborted.to_string()),
+        Err(error) => Answer::Unknown(error.to_string()),
+    }
 }
 
 fn orders() -> impl Iterator<Item = CustomerOrder> {
