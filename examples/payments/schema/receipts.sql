@@ -1,0 +1,1 @@
+create table receipts (payer text not null, cents bigint not null, reference text not null);

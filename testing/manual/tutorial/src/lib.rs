@@ -1,0 +1,5 @@
+//! The tutorial's `src/lib.rs`.
+
+#![allow(missing_docs)]
+
+include!(concat!(env!("OUT_DIR"), "/src-lib.rs"));
