@@ -174,6 +174,9 @@ pub struct EffectEvidence {
     pub steps: Vec<Step>,
     /// How often it was applied.
     pub times: u32,
+    /// The result of the run that took effect. Empty if it gave none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub result: String,
 }
 
 /// A line of a process's log.
@@ -289,6 +292,7 @@ async fn effects(store: &mut StoreClient<Channel>) -> Result<Vec<EffectEvidence>
                 transaction: Tx(effect.transaction.parse().map_err(internal)?),
                 steps: effect.steps.into_iter().map(from_wire).collect(),
                 times: effect.times,
+                result: effect.result,
             });
         }
     }

@@ -139,9 +139,9 @@ fn is_refused(event: &Event) -> bool {
         Some(Answer::Committed | Answer::Undecided | Answer::Expired) | None => "",
     };
     let error = event.error.as_deref().unwrap_or_default();
-    [answer, error]
+    ["is locked by another", "would leave less than", "on purpose"]
         .iter()
-        .any(|text| text.contains("is locked by another") || text.contains("would leave less than"))
+        .any(|rule| answer.contains(rule) || error.contains(rule))
 }
 
 fn error_contains(event: &Event, what: &str) -> bool {
@@ -167,7 +167,7 @@ fn may_fail(invoked: &Event, history: &History) -> bool {
                 (same_id.is_some() && same_id == transaction) || (same_key.is_some() && same_key == key);
             same && steps != invoked.call.steps()
         }
-        Call::Query { .. } => false,
+        Call::Query { .. } | Call::LookUp { .. } => false,
     })
 }
 

@@ -60,6 +60,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(effects::append::Append),
         Box::new(outcomes::register::Register),
         Box::new(outcomes::keys::Keys),
+        Box::new(outcomes::answers::Answers),
         Box::new(effects::late_messages::LateMessages),
         Box::new(failures::promises::Promises),
         Box::new(failures::lost_promises::LostPromises),

@@ -10,7 +10,7 @@ use crate::cluster::Layout;
 use crate::evidence::{
     EffectEvidence, Evidence, LogEvidence, LogsEvidence, ParticipantEvidence, PromiseEvidence,
 };
-use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};
+use crate::history::{Action, Answer, Call, Event, FinalAnswer, History, Kind, Process, Step, Style, Tx};
 use crate::late::{DeliveryKind, KnownOutcome, LateAnswers, Reaction};
 use crate::nemesis::{InjectedFault, Response};
 use crate::store::INSUFFICIENT_BALANCE;
@@ -189,6 +189,7 @@ impl SyntheticRun {
                 transaction: tx,
                 steps: own,
                 times: 1,
+                result: String::new(),
             });
         }
     }
@@ -301,6 +302,24 @@ impl SyntheticRun {
         self.complete_info(open);
     }
 
+    /// Adds a call with attempts under the key `k`. Its answer is final if it has the name of p1's run.
+    pub(super) fn attempt(&mut self, transaction: Tx, answer: Answer, run: Option<&str>) {
+        let open = self.begin(Call::Transact {
+            transaction: Some(transaction),
+            style: Style::Attempts,
+            key: Some("k".to_owned()),
+            steps: transfer(5),
+        });
+        match answer == Answer::Committed {
+            true => self.complete_ok(open, answer),
+            false => self.complete_fail(open, Some(answer)),
+        }
+        self.history.events.last_mut().unwrap().final_answer = run.map(|run| FinalAnswer {
+            transaction,
+            values: [("p1".to_owned(), format!("{transaction}/{run}"))].into(),
+        });
+    }
+
     pub(super) fn query(&mut self, transaction: Tx, node: u64, answer: Answer) {
         let open = self.invoke_query(transaction, node);
         self.complete_ok(open, answer);
@@ -322,6 +341,7 @@ impl SyntheticRun {
             call,
             answer,
             error: None,
+            final_answer: None,
         });
     }
 

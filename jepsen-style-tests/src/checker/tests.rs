@@ -92,6 +92,7 @@ fn any_event() -> impl Strategy<Value = Event> {
             call,
             answer,
             error: None,
+            final_answer: None,
         })
 }
 
@@ -107,6 +108,7 @@ fn any_participant() -> impl Strategy<Value = ParticipantEvidence> {
             transaction,
             steps,
             times,
+            result: String::new(),
         });
     let promise =
         (vec(any_name(), 0..3), "r[12]").prop_map(|(members, request)| PromiseEvidence { members, request });
@@ -271,6 +273,11 @@ fn everything() -> SyntheticRun {
         vec![add("p1", "a", -1), add("p2", "b", 1)],
         Answer::Committed,
     );
+    let refusal = Answer::Aborted(crate::store::INSUFFICIENT_BALANCE.to_owned());
+    run.attempt(tx(44), refusal.clone(), Some("a"));
+    for outcomes in run.evidence.outcomes.values_mut() {
+        outcomes.insert(tx(44), refusal.clone());
+    }
     run.fault("kill-leader", 3_000, 7_000, Some("killed"));
     run.fault("replay-commit", 7_000, 7_100, Some("refused"));
     run.fault_with_response("restore-participant", 7_200, Response::Refused, "");

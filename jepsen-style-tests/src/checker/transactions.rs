@@ -89,6 +89,14 @@ impl<'a> Attempt<'a> {
         error.is_some_and(|error| error.contains(REFUSED_LATER))
     }
 
+    /// Whether it was answered with an abort after which another attempt may follow under its key.
+    pub(super) fn left_key_open(&self) -> bool {
+        let is_open = |(decision, event): (DecisionKind, &Event)| {
+            decision == DecisionKind::Abort && event.final_answer.is_none()
+        };
+        self.call().has_attempts() && self.decision().is_some_and(is_open)
+    }
+
     /// The request, with the values read if it completed.
     pub(super) fn call(&self) -> &'a Call {
         self.completed.map_or(&self.invoked.call, |event| &event.call)
@@ -132,14 +140,15 @@ impl<'a> Transactions<'a> {
         };
         for (invoked, completed) in case.history.operations() {
             let attempt = Attempt { invoked, completed };
-            let Some(tx) = attempt.call().transaction() else {
-                found.unnamed.push(attempt);
-                continue;
-            };
-            let transaction = found.known.entry(tx).or_default();
-            match attempt.call() {
-                Call::Transact { .. } => transaction.attempts.push(attempt),
-                Call::Query { .. } | Call::Abort { .. } => transaction.questions.push(attempt),
+            let known = attempt.call().transaction();
+            match (attempt.call(), known.map(|tx| found.known.entry(tx).or_default())) {
+                // Left to the checker `answers`.
+                (Call::LookUp { .. }, _) => {}
+                (_, None) => found.unnamed.push(attempt),
+                (Call::Transact { .. }, Some(transaction)) => transaction.attempts.push(attempt),
+                (Call::Query { .. } | Call::Abort { .. }, Some(transaction)) => {
+                    transaction.questions.push(attempt)
+                }
             }
         }
         for transaction in found.known.values_mut() {

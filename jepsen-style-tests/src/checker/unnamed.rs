@@ -3,14 +3,15 @@
 //! A client that submits under an idempotency key learns the transaction's id only from the answer. If no
 //! answer arrives, the transaction's effects therefore carry an id that the history does not contain. Within
 //! its retention a key stands for one transaction, so it explains at most one such id, and none if an answer
-//! reported the key's id. A refused request explains no id.
+//! reported the key's id. A refused request explains no id. An attempt that has left its key open does not
+//! count as the key's id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Case;
-use super::transactions::{Attempt, Transactions, is_read, same_request};
+use super::transactions::{Transactions, is_read, same_request};
 use crate::evidence::{EffectEvidence, ParticipantEvidence};
-use crate::history::{Call, Kind, Step, Tx};
+use crate::history::{Kind, Step, Tx};
 
 /// Upper limit of a run's length. A longer retention cannot expire within a run.
 const MAX_RUN_MS: u64 = 12 * 3_600_000;
@@ -103,7 +104,7 @@ fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> 
     let mut alone = Vec::new();
     let named = transactions.known.values().flat_map(|known| &known.attempts);
     for attempt in named.chain(&transactions.unnamed) {
-        let one = match key(attempt) {
+        let one = match attempt.call().key() {
             Some(name) => keys.entry(name).or_default(),
             None if attempt.call().transaction().is_some() => continue,
             None => {
@@ -117,6 +118,7 @@ fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> 
         let steps = attempt.call().steps();
         one.requests.push(steps);
         match attempt.call().transaction() {
+            Some(_) if attempt.left_key_open() => {}
             Some(tx) => drop(one.reported.insert(tx)),
             None if attempt.kind() == Kind::Fail => {}
             None => one.unanswered.push(steps),
@@ -124,13 +126,6 @@ fn keys<'a>(transactions: &Transactions<'a>) -> Vec<(Option<&'a str>, Key<'a>)> 
     }
     let keyed = keys.into_iter().map(|(name, key)| (Some(name), key));
     keyed.chain(alone).collect()
-}
-
-fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
-    match attempt.call() {
-        Call::Transact { key, .. } => key.as_deref(),
-        Call::Query { .. } | Call::Abort { .. } => None,
-    }
 }
 
 /// Computes a maximum matching of ids to keys that can explain them. Returns the unmatched ids, and the

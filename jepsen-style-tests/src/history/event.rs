@@ -1,5 +1,6 @@
 //! The lines of a history: operations with their steps and answers.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,18 @@ pub struct Event {
     /// Why the operation failed, or why its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Present if a call with attempts, or a lookup, got the final answer of its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub final_answer: Option<FinalAnswer>,
+}
+
+/// A commit or a refusal under a key that allows several attempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FinalAnswer {
+    /// The attempt that committed, or was refused.
+    pub transaction: Tx,
+    /// By participant: the results of a commit, or the value of a refusal.
+    pub values: BTreeMap<String, String>,
 }
 
 /// A client of the workload. After an unknown outcome the client continues as a new process.
@@ -74,7 +87,7 @@ pub enum Call {
     Transact {
         /// Its id. Absent in the invocation if the cluster generates the id, or the transaction has a key.
         transaction: Option<Tx>,
-        /// One-shot or interactive.
+        /// How it is run.
         style: Style,
         /// The idempotency key it was submitted with.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,9 +109,14 @@ pub enum Call {
         /// The names of the transaction's participants.
         members: Vec<String>,
     },
+    /// Asks what has happened under an idempotency key.
+    LookUp {
+        /// The key.
+        key: String,
+    },
 }
 
-/// One-shot or interactive.
+/// The way in which a client runs a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Style {
@@ -106,6 +124,12 @@ pub enum Style {
     OneShot,
     /// `Begin`, calls to the participants, `Commit`.
     Interactive,
+    /// One-shot with results, under a key, and tried again while the cause of an abort may pass. A failure is
+    /// that of the latest attempt, which the completion names.
+    Attempts,
+    /// As `Attempts`, after a request for the attempt that follows the key's current one, whatever its state.
+    /// The client library never sends that for a running, committed or refused attempt.
+    Insisting,
 }
 
 /// An operation on one cell.
@@ -151,7 +175,7 @@ pub enum Answer {
     Committed,
     /// Aborted, with the reason.
     Aborted(String),
-    /// Queries only: the node has no decision yet.
+    /// Queries and lookups only: the node has no decision yet.
     Undecided,
     /// Queries only: the transaction's retention has expired.
     Expired,
@@ -173,14 +197,35 @@ impl Call {
         match self {
             Self::Transact { transaction, .. } => *transaction,
             Self::Query { transaction, .. } | Self::Abort { transaction, .. } => Some(*transaction),
+            Self::LookUp { .. } => None,
         }
+    }
+
+    /// Its idempotency key, if it has one.
+    pub fn key(&self) -> Option<&str> {
+        match self {
+            Self::Transact { key, .. } => key.as_deref(),
+            Self::LookUp { key } => Some(key),
+            Self::Query { .. } | Self::Abort { .. } => None,
+        }
+    }
+
+    /// Whether it is a transaction whose key allows several attempts.
+    pub fn has_attempts(&self) -> bool {
+        matches!(
+            self,
+            Self::Transact {
+                style: Style::Attempts | Style::Insisting,
+                ..
+            }
+        )
     }
 
     /// Its steps; empty unless it is a transaction.
     pub fn steps(&self) -> &[Step] {
         match self {
             Self::Transact { steps, .. } => steps,
-            Self::Query { .. } | Self::Abort { .. } => &[],
+            Self::Query { .. } | Self::Abort { .. } | Self::LookUp { .. } => &[],
         }
     }
 }

@@ -9,6 +9,6 @@
 mod event;
 mod recorder;
 
-pub use event::{Action, Answer, Call, Event, Kind, Process, Step, Style, Tx};
+pub use event::{Action, Answer, Call, Event, FinalAnswer, Kind, Process, Step, Style, Tx};
 pub(crate) use event::{CLIENT_CANCELLED, REFUSED_LATER};
 pub use recorder::{History, HistoryError, PendingCall, Recorder};

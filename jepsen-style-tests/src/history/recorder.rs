@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use thiserror::Error;
 
-use super::{Answer, Call, Event, Kind, Process};
+use super::{Answer, Call, Event, FinalAnswer, Kind, Process};
 
 /// Writes a history to a file during the run. A clone is another handle.
 #[derive(Clone)]
@@ -32,6 +32,7 @@ struct RecorderState {
 pub struct PendingCall {
     process: Process,
     call: Call,
+    final_answer: Option<FinalAnswer>,
 }
 
 /// A whole history.
@@ -103,23 +104,28 @@ impl Recorder {
 
     /// Records an invocation. Call this before sending the request.
     pub fn invoke(&self, process: Process, call: Call) -> PendingCall {
-        self.push(process, Kind::Invoke, call.clone(), None, None);
-        PendingCall { process, call }
+        let pending = PendingCall {
+            process,
+            call: call.clone(),
+            final_answer: None,
+        };
+        self.push(&pending, Kind::Invoke, call, None, None);
+        pending
     }
 
     /// Records success, with the values read and the answer.
     pub fn ok(&self, pending: PendingCall, call: Call, answer: Answer) {
-        self.push(pending.process, Kind::Ok, call, Some(answer), None);
+        self.push(&pending, Kind::Ok, call, Some(answer), None);
     }
 
     /// Records a definite failure.
     pub fn fail(&self, pending: PendingCall, call: Call, answer: Option<Answer>, error: String) {
-        self.push(pending.process, Kind::Fail, call, answer, Some(error));
+        self.push(&pending, Kind::Fail, call, answer, Some(error));
     }
 
     /// Records an unknown outcome. Returns the client's new logical process.
     pub fn info(&self, pending: PendingCall, call: Call, error: String) -> Process {
-        self.push(pending.process, Kind::Info, call, None, Some(error));
+        self.push(&pending, Kind::Info, call, None, Some(error));
         self.new_process()
     }
 
@@ -139,17 +145,25 @@ impl Recorder {
         })
     }
 
-    fn push(&self, process: Process, kind: Kind, call: Call, answer: Option<Answer>, error: Option<String>) {
+    fn push(
+        &self,
+        pending: &PendingCall,
+        kind: Kind,
+        call: Call,
+        answer: Option<Answer>,
+        error: Option<String>,
+    ) {
         let mut state = self.lock();
         // Reads the clock under the lock, so that the lines are in timestamp order.
         let event = Event {
             index: state.events.len() as u64,
             time_ns: u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX),
-            process,
+            process: pending.process,
             kind,
             call,
             answer,
             error,
+            final_answer: pending.final_answer.clone(),
         };
         let written = serde_json::to_writer(&mut state.file, &event)
             .map_err(io::Error::from)
@@ -169,6 +183,11 @@ impl Recorder {
 }
 
 impl PendingCall {
+    /// Adds the final answer of a key to the completion.
+    pub fn set_final_answer(&mut self, final_answer: FinalAnswer) {
+        self.final_answer = Some(final_answer);
+    }
+
     /// The invoked operation.
     pub fn call(&self) -> &Call {
         &self.call

@@ -9,6 +9,8 @@ use super::detector::Detector;
 pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let bank = |nemesis| Detector::run("bank", nemesis);
     let register = |nemesis| Detector::run("register", nemesis);
+    let keys = |nemesis| Detector::run("keys", nemesis);
+    let model = || Detector::test("unanimo-core", "model", "");
     let rules = || Detector::test("unanimo-core", "rules", "");
     let transcripts = |name| Detector::test("unanimo-core", "transcripts", name);
     let coordinator = |filter| Detector::test("unanimo-coordinator", "coordinator", filter);
@@ -50,10 +52,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
             Detector::test("unanimo-journal", "journal", "damage::"),
         ],
         Mutant::M21 => vec![bank("kill-leader")],
-        Mutant::M22 => vec![
-            Detector::run("keys", "kill-leader"),
-            coordinator("concurrent_duplicates"),
-        ],
+        Mutant::M22 => vec![keys("kill-leader"), coordinator("concurrent_duplicates")],
         // No run triggers this bug: it needs a No after a Yes, which only a participant that has lost its
         // prepare would send.
         Mutant::M23 => vec![Detector::test("unanimo-core", "tally", "")],
@@ -78,7 +77,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M34 => vec![raft("raft::tests::stale_vote")],
         // Runs do not notice this bug, because its only effect is that coordinators call a dead process until
         // the participant registers again.
-        Mutant::M35 => vec![Detector::test("unanimo-core", "model", "")],
+        Mutant::M35 => vec![model()],
         // No run can find this bug, because no workload uses holds (reservations made before a transaction).
         Mutant::M36 => vec![Detector::test("unanimo-core", "holds", "")],
         // Runs have no proxy that repeats the application's calls.
@@ -86,12 +85,16 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // No run can find these bugs, because the tap in front of each store passes on no notices.
         Mutant::M39 | Mutant::M40 => vec![Detector::test("unanimo-core", "model", "the_rules_hold")],
         // No run rolls a promise back by hand, and the checkers accept either copy as the participant.
-        Mutant::M41 | Mutant::M42 | Mutant::M43 | Mutant::M44 | Mutant::M45 | Mutant::M46 => {
-            vec![Detector::test("unanimo-core", "model", "")]
-        }
+        Mutant::M41 | Mutant::M42 => vec![model()],
+        Mutant::M43 | Mutant::M44 => vec![keys("kill-leader"), model()],
+        // Runs do not replay requests with keys.
+        Mutant::M45 => vec![model()],
+        // A vote has to be requested again after the participant's restart, as a new leader does.
+        Mutant::M46 => vec![keys("kill-all"), model()],
         Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
-        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 | Mutant::F6 => Vec::new(),
+        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 => Vec::new(),
+        Mutant::F6 => vec![Detector::run("booking", "kill-participant")],
     }
 }
 
@@ -109,6 +112,8 @@ pub(super) fn runs_are_needed(mutant: Mutant) -> bool {
             | Mutant::M15
             | Mutant::M17
             | Mutant::M20
+            | Mutant::M44
+            | Mutant::M46
     )
 }
 
@@ -202,7 +207,11 @@ mod tests {
     #[test]
     fn every_detector_selects_a_test() {
         let mut unmatched = Vec::new();
-        for detector in Mutant::ALL.into_iter().chain([Mutant::F1]).flat_map(of) {
+        for detector in Mutant::ALL
+            .into_iter()
+            .chain([Mutant::F1, Mutant::F6])
+            .flat_map(of)
+        {
             let Detector::Tests {
                 package,
                 program,

@@ -64,6 +64,7 @@ fn operation(event: &Event, lists: &BTreeSet<String>) -> String {
             ("txn", format!("[{}]", steps.join(" ")))
         }
         Call::Query { node, .. } => ("query", format!("{{:node {node}}}")),
+        Call::LookUp { key } => ("look-up", format!("{{:key {}}}", string(key))),
         Call::Abort { members, .. } => {
             let members: Vec<String> = members.iter().map(|member| string(member)).collect();
             ("abort", format!("{{:members [{}]}}", members.join(" ")))

@@ -108,6 +108,7 @@ impl ReportInput {
                 call: call.clone(),
                 answer: (kind == Kind::Ok).then_some(Answer::Committed),
                 error: (kind == Kind::Fail || kind == Kind::Info).then(|| HOSTILE.to_owned()),
+                final_answer: None,
             });
         }
     }

@@ -75,6 +75,7 @@ pub(super) fn call(call: &Call, most: usize) -> String {
             text.join(", ")
         }
         Call::Query { node, .. } => format!("queries the outcome at c{node}"),
+        Call::LookUp { key } => format!("looks up the key {key}"),
         Call::Abort { .. } => "requests an abort".to_owned(),
     }
 }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use prost::Message as _;
 use tonic::Status;
 use unanimo_core::TransactionId;
 use unanimo_participant::Enlistment;
 
-use super::Cells;
 use super::steps::cells_read;
-use crate::wire::{Cell, Effect, Step, Steps};
+use super::{Cells, encode_steps};
+use crate::wire::{Cell, Effect, Step};
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -38,7 +37,7 @@ pub(super) trait Backend: Clone + Send + Sync + 'static {
 
 impl Backend for Cells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
-        let operation = Steps { steps: steps.clone() }.encode_to_vec();
+        let operation = encode_steps(steps.clone());
         enlistment.join(operation.into()).await?;
         let mut cells = BTreeMap::new();
         for step in &steps {

@@ -10,12 +10,13 @@ use prost::Message as _;
 use thiserror::Error;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use unanimo_core::TransactionId;
 use unanimo_core::participant::must_apply;
+use unanimo_core::{Reason, TransactionId};
 use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
 use unanimo_table::{Batch, Checkpointer, Table, TableError};
 
 use super::locks::Locks;
+use super::run::Run;
 use super::steps::{apply_step, required_locks};
 use crate::wire::{Cell, Effect, Step, Steps, step};
 
@@ -153,7 +154,7 @@ impl Cells {
         &self,
         transaction: TransactionId,
         steps: &[Step],
-    ) -> Result<Result<(), String>, CellsError> {
+    ) -> Result<Result<(), Reason>, CellsError> {
         for step in steps {
             let cell = match apply_step(self.seen_by(transaction, &step.cell)?, step) {
                 Ok(Some(cell)) => cell,
@@ -176,22 +177,29 @@ impl Cells {
         earlier_steps: Vec<Step>,
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
-        let no = |reason: String| Ok(Preparation::No { reason });
-        let Ok(requested) = Steps::decode(operation) else {
-            return no("the operation is not a list of steps".to_owned());
+        let mut run = match Run::begin(transaction, &operation) {
+            Ok(run) => run,
+            Err(reason) => return Ok(Preparation::NoWith(reason)),
         };
-        if !self.take_locks(transaction, &requested.steps).await {
-            return no(LOCKED.to_owned());
+        if !self.take_locks(transaction, &run.steps).await {
+            return Ok(Preparation::NoWith(Reason::busy(LOCKED)));
         }
-        if let Err(reason) = self.execute_steps(transaction, &requested.steps)? {
-            return no(reason);
+        if let Err(reason) = self.execute_steps(transaction, &run.steps)? {
+            return Ok(Preparation::NoWith(run.explain(reason)));
         }
-        let steps = earlier_steps.into_iter().chain(requested.steps).collect();
-        let redo = Steps { steps }.encode_to_vec().into();
-        Ok(Preparation::Yes { redo })
+        run.steps = [earlier_steps, run.steps].concat();
+        let redo = run.record().into();
+        Ok(match run.output() {
+            Some(result) => Preparation::YesWith { redo, result },
+            None => Preparation::Yes { redo },
+        })
     }
 
-    fn apply(&self, transaction: TransactionId, steps: Vec<Step>) -> Result<(), CellsError> {
+    fn apply(
+        &self,
+        transaction: TransactionId,
+        Steps { steps, result, .. }: Steps,
+    ) -> Result<(), CellsError> {
         let key = effect_key(transaction);
         // Commits are serialised, because each adds to the current value.
         let _state = self.lock();
@@ -209,6 +217,7 @@ impl Cells {
                 transaction: transaction.to_string(),
                 steps,
                 times: 1 + u32::from(known.is_some()),
+                result,
             };
             let mut batch = Batch::new();
             for (name, cell) in cells {
@@ -287,7 +296,7 @@ impl ResourceManager for Cells {
         operation: Bytes,
     ) -> Result<Preparation, ResourceError> {
         let preparation = self.promise(transaction, Vec::new(), operation).await?;
-        if let Preparation::No { .. } = preparation {
+        if let Preparation::NoWith(_) = preparation {
             // The participant does not call `abort` after this No, so the acquired locks would leak.
             self.release_locks(transaction);
         }
@@ -304,7 +313,7 @@ impl ResourceManager for Cells {
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        self.apply(transaction, decode_redo(&redo)?)?;
+        self.apply(transaction, decode(&redo)?)?;
         // The locks are released after the sync: otherwise the next prepare could rely on a change that a
         // crash undoes.
         self.checkpointer.wait_durable().await.map_err(CellsError::from)?;

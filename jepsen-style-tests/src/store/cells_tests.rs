@@ -8,7 +8,7 @@ use unanimo_core::Timestamp;
 use unanimo_table::{SledOptions, SledTable};
 
 use super::*;
-use crate::store::INSUFFICIENT_BALANCE;
+use crate::store::{INSUFFICIENT_BALANCE, encode_steps};
 use crate::wire::{Add, Read};
 
 /// Cells in a temporary folder, which can be reopened.
@@ -56,7 +56,7 @@ impl Store {
     }
 
     async fn prepare(&self, transaction: TransactionId, steps: Vec<Step>) -> Preparation {
-        let operation = Steps { steps }.encode_to_vec().into();
+        let operation = encode_steps(steps).into();
         self.cells.prepare(transaction, operation).await.unwrap()
     }
 
@@ -65,7 +65,7 @@ impl Store {
     }
 
     async fn extend(&self, transaction: TransactionId, redo: Bytes, steps: Vec<Step>) -> Preparation {
-        let operation = Steps { steps }.encode_to_vec().into();
+        let operation = encode_steps(steps).into();
         self.cells.extend(transaction, redo, operation).await.unwrap()
     }
 
@@ -108,9 +108,9 @@ fn redo_of(answer: Preparation) -> Bytes {
     }
 }
 
-fn reason_of(answer: Preparation) -> String {
+fn reason_of(answer: Preparation) -> Reason {
     match answer {
-        Preparation::No { reason } => reason,
+        Preparation::NoWith(reason) => reason,
         other => panic!("not a No: {other:?}"),
     }
 }
@@ -187,7 +187,7 @@ async fn a_restored_branch_holds_its_locks() {
         assert_eq!((store.account(), store.cells.holding()), (10, 1));
     }
     for steps in [vec![add(5)], vec![read()]] {
-        assert_eq!(reason_of(store.prepare(tx(3), steps).await), LOCKED);
+        assert_eq!(reason_of(store.prepare(tx(3), steps).await), Reason::busy(LOCKED));
     }
     assert_eq!(store.cells.holding(), 1);
     store.cells.commit(tx(2), redo).await.unwrap();
@@ -228,7 +228,10 @@ async fn readers_share_a_lock_and_a_writer_waits_for_them() {
     let [one, two] = [tx(2), tx(3)];
     store.promise(one, vec![read()]).await;
     store.promise(two, vec![read()]).await;
-    assert_eq!(reason_of(store.prepare(tx(4), vec![add(1)]).await), LOCKED);
+    assert_eq!(
+        reason_of(store.prepare(tx(4), vec![add(1)]).await),
+        Reason::busy(LOCKED)
+    );
     let mut writer = Box::pin(store.promise(tx(5), vec![add(1)]));
     assert!(futures::poll!(&mut writer).is_pending());
     store.cells.abort(one, None).await.unwrap();
@@ -239,6 +242,32 @@ async fn readers_share_a_lock_and_a_writer_waits_for_them() {
 }
 
 #[tokio::test]
+async fn each_run_has_its_own_answer_and_the_effect_has_that_of_the_committed_run() {
+    let store = Store::with_account().await;
+    let run = async |delta| {
+        let operation = Steps {
+            steps: vec![add(delta)],
+            wants_result: true,
+            ..Steps::default()
+        };
+        store.cells.abort(tx(2), None).await.unwrap();
+        store
+            .cells
+            .prepare(tx(2), operation.encode_to_vec().into())
+            .await
+            .unwrap()
+    };
+    let refusal = reason_of(run(-11).await);
+    let Preparation::YesWith { redo, result } = run(-1).await else {
+        panic!("no result");
+    };
+    assert_ne!(refusal.value().unwrap(), &result);
+    store.cells.commit(tx(2), redo).await.unwrap();
+    let effects = store.cells.effects(Some(tx(1))).unwrap();
+    assert_eq!(effects[0].result.as_bytes(), result.as_bytes());
+}
+
+#[tokio::test]
 async fn malformed_operations_are_refused() {
     let store = Store::new();
     let answer = store
@@ -246,7 +275,7 @@ async fn malformed_operations_are_refused() {
         .prepare(tx(1), Bytes::from_static(b"\xff\xff"))
         .await
         .unwrap();
-    assert!(matches!(answer, Preparation::No { .. }), "{answer:?}");
+    assert!(matches!(answer, Preparation::NoWith(_)), "{answer:?}");
     let nothing = Step {
         cell: "account".to_owned(),
         action: None,
@@ -297,7 +326,7 @@ async fn no_prepare_relies_on_a_commit_that_is_not_durable() {
     let [first, next] = [1, 2].map(|n| TransactionId::new(Timestamp::from_unix_ms(n), 0));
     let steps = spend(0);
     assert!(cells.take_locks(first, &steps).await);
-    let redo = Bytes::from(Steps { steps: steps.clone() }.encode_to_vec());
+    let redo = Bytes::from(encode_steps(steps.clone()));
     let mut commit = Box::pin(cells.commit(first, redo));
     assert!(futures::poll!(&mut commit).is_pending());
     assert!(!cells.take_locks(next, &steps).await);
@@ -317,7 +346,7 @@ async fn two_branches_that_lock_one_cell_are_both_restored() {
     let [aborted, promised, other] = [1, 2, 3].map(|n| TransactionId::new(Timestamp::from_unix_ms(n), 0));
     // Both restored branches lock the same cell, as after an abort that released its locks and was not
     // recorded before the restart.
-    let redo = Bytes::from(Steps { steps: spend(5) }.encode_to_vec());
+    let redo = Bytes::from(encode_steps(spend(5)));
     cells.restore(aborted, redo.clone()).await.unwrap();
     cells.restore(promised, redo.clone()).await.unwrap();
     assert_eq!(cells.holding(), 2);

@@ -18,6 +18,7 @@ use unanimo_transport::Keepalive;
 use super::Cells;
 use super::backend::Backend;
 use super::database::{IN_FLIGHT, MariaDbCells, PostgresCells, ReservedCells};
+use super::nested::OtherStores;
 use super::recording_journal::DecisionTimes;
 use super::reply_log::ReplyLog;
 use super::service::StoreService;
@@ -197,8 +198,9 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
         backend: impl Backend,
     ) -> Result<(), StoreError> {
         let name = options.name.clone();
-        let options = match self.certificates {
-            Some(folder) => options.with_credentials(Credentials::open(folder)?),
+        let credentials = self.certificates.map(Credentials::open).transpose()?;
+        let options = match credentials.clone() {
+            Some(credentials) => options.with_credentials(credentials),
             None => options,
         };
         // This returns once the locks of all prepared transactions are restored.
@@ -207,6 +209,7 @@ impl<T: Future<Output = ()>> StoreProcess<T> {
         let service = StoreService {
             backend,
             participant: participant.clone(),
+            others: OtherStores::new(credentials),
             replies: Arc::clone(&self.replies),
         };
         // The process exits as soon as one of these futures completes, so dropping the other futures loses

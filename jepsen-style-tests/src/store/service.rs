@@ -8,6 +8,7 @@ use unanimo_core::TransactionId;
 use unanimo_participant::{Enlistment, Participant};
 
 use super::backend::{Backend, BoxError};
+use super::nested::OtherStores;
 use super::reply_log::ReplyLog;
 use crate::wire::{self, store_server::Store};
 
@@ -15,6 +16,7 @@ use crate::wire::{self, store_server::Store};
 pub(super) struct StoreService<B> {
     pub(super) backend: B,
     pub(super) participant: Participant,
+    pub(super) others: OtherStores,
     pub(super) replies: Arc<ReplyLog>,
 }
 
@@ -25,8 +27,9 @@ impl<B: Backend> Store for StoreService<B> {
         request: Request<wire::ExecuteRequest>,
     ) -> Result<Response<wire::ExecuteReply>, Status> {
         let enlistment = Enlistment::of(&request)?.clone();
-        let steps = request.into_inner().steps;
-        let read = self.backend.join(&enlistment, steps).await?;
+        let wire::ExecuteRequest { steps, onward } = request.into_inner();
+        let mut read = self.backend.join(&enlistment, steps).await?;
+        read.extend(self.others.call(&enlistment, onward).await?);
         Ok(Response::new(wire::ExecuteReply { read }))
     }
 

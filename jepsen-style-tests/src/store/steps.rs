@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use unanimo_core::{Cause, Reason};
+
 use super::locks::LockMode;
 use crate::wire::{Cell, Step, step};
 
@@ -10,21 +12,22 @@ use crate::wire::{Cell, Step, step};
 pub(crate) const INSUFFICIENT_BALANCE: &str = "would leave less than";
 
 /// The cell after a step; None if the step only reads. An error is the reason for a No vote.
-pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, String> {
+pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, Reason> {
     match &step.action {
         Some(step::Action::Add(add)) => {
             let sum = cell.number.checked_add(add.delta);
             let Some(number) = sum.filter(|number| *number >= add.floor) else {
-                return Err(format!(
+                let text = format!(
                     "cell {} has {}, {} {INSUFFICIENT_BALANCE} {}",
                     cell.name, cell.number, add.delta, add.floor
-                ));
+                );
+                return Err(Reason::new(Cause::Refused, text));
             };
             cell.number = number;
         }
         Some(step::Action::Append(value)) => cell.list.push(*value),
         Some(step::Action::Read(_)) => return Ok(None),
-        None => return Err("a step without an action".to_owned()),
+        None => return Err(Reason::not_understood("a step without an action")),
     }
     Ok(Some(cell))
 }
@@ -34,11 +37,11 @@ pub(super) fn apply_step(mut cell: Cell, step: &Step) -> Result<Option<Cell>, St
 pub(super) fn apply_all(
     cells: &mut BTreeMap<String, Cell>,
     steps: &[Step],
-) -> Result<BTreeSet<String>, String> {
+) -> Result<BTreeSet<String>, Reason> {
     let mut written = BTreeSet::new();
     for step in steps {
         let Some(cell) = cells.get_mut(&step.cell) else {
-            return Err(format!("cell {} is not locked", step.cell));
+            return Err(Reason::failed(format!("cell {} is not locked", step.cell)));
         };
         if let Some(updated) = apply_step(cell.clone(), step)? {
             *cell = updated;

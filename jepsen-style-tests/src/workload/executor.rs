@@ -25,7 +25,7 @@ use crate::wire::{Add, Read, Steps, step};
 
 /// Timeout of a call to a single node, after which the client fails over to other nodes or gives up. Shorter
 /// than the allowed recovery time, so that clients waiting for a failed node are not mistaken for an outage.
-const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Executes the operations of clients, and records them. Cheap to clone.
 #[derive(Clone)]
@@ -35,9 +35,12 @@ pub struct Executor {
     pub(super) client: Client,
     /// A single-node client for each node.
     nodes: BTreeMap<u64, Client>,
+    /// A channel to each node, for requests that the client library does not send.
+    pub(super) channels: BTreeMap<u64, Channel>,
     /// Receives the new addresses after a membership change; `None` unless the executor has subscribed.
     changes: Option<watch::Receiver<Addresses>>,
-    pub(super) stores: BTreeMap<String, Channel>,
+    /// The address of each store, and the channel to it.
+    pub(super) stores: BTreeMap<String, (String, Channel)>,
     pub(super) timeout: Duration,
 }
 
@@ -87,16 +90,22 @@ impl Executor {
     pub fn new(cluster: &Cluster, recorder: Recorder, timeout: Duration) -> Result<Self, ExecutorError> {
         let connections = cluster.connections().clone();
         let (client, nodes) = clients(&connections, cluster.addresses(), timeout)?;
+        let channels = channels(&connections, cluster.addresses())?;
         let mut stores = BTreeMap::new();
         for number in 1..=cluster.layout().participants {
             let member = Member::Participant(number);
-            stores.insert(member.to_string(), cluster.channel(&Caller::Client, member)?);
+            let address = cluster.addresses().of(member).to_owned();
+            stores.insert(
+                member.to_string(),
+                (address, cluster.channel(&Caller::Client, member)?),
+            );
         }
         Ok(Self {
             recorder,
             connections,
             client,
             nodes,
+            channels,
             stores,
             timeout,
             changes: None,
@@ -119,8 +128,9 @@ impl Executor {
         };
         // Fails only when the cluster was dropped, after which the nodes do not change.
         if changes.has_changed().unwrap_or(false) {
-            (self.client, self.nodes) =
-                clients(&self.connections, &changes.borrow_and_update(), self.timeout)?;
+            let addresses = changes.borrow_and_update();
+            (self.client, self.nodes) = clients(&self.connections, &addresses, self.timeout)?;
+            self.channels = channels(&self.connections, &addresses)?;
         }
         Ok(())
     }
@@ -161,8 +171,11 @@ impl Executor {
             *node = self.current_node(*node);
         }
         let through = request.through.map(|node| self.current_node(node));
-        let pending = self.recorder.invoke(process, call.clone());
-        let outcome = match self.dispatch(&mut call, through, request.crash).await {
+        let mut pending = self.recorder.invoke(process, call.clone());
+        let outcome = match self
+            .dispatch(&mut call, &mut pending, through, request.crash)
+            .await
+        {
             Ok(outcome) => outcome,
             // Refused locally, before anything was sent.
             Err(error) => Outcome::Fail(None, error.to_string()),
@@ -202,6 +215,7 @@ impl Executor {
     async fn dispatch(
         &self,
         call: &mut Call,
+        pending: &mut PendingCall,
         through: Option<u64>,
         crash: Option<ClientCrash>,
     ) -> Result<Outcome, ExecutorError> {
@@ -221,6 +235,20 @@ impl Executor {
                 steps,
                 ..
             } => Ok(self.interact(transaction, steps, crash).await),
+            Call::Transact {
+                transaction,
+                style: style @ (Style::Attempts | Style::Insisting),
+                key,
+                steps,
+            } => {
+                let key = key.as_deref().unwrap_or_default();
+                let insists_at = through.filter(|_| *style == Style::Insisting);
+                let run = self.run_attempts(key, branches(steps, true)?, insists_at, transaction, pending);
+                Ok(unless_crashed(crash, run)
+                    .await
+                    .unwrap_or_else(unanswered_outcome))
+            }
+            Call::LookUp { key } => Ok(self.look_up(key, pending).await),
             Call::Query { transaction, node } => Ok(self.query(*transaction, *node).await),
             Call::Abort { transaction, members } => self.abort(*transaction, members).await,
         }
@@ -234,11 +262,7 @@ impl Executor {
         key: Option<&str>,
         steps: &[Step],
     ) -> Result<Submission, ExecutorError> {
-        let mut branches = Vec::new();
-        for (participant, steps) in by_participant(steps) {
-            let steps = Steps { steps };
-            branches.push((participant.parse()?, Operation::new(steps.encode_to_vec())));
-        }
+        let branches = branches(steps, false)?;
         let key = key.map(IdempotencyKey::new).transpose()?;
         let id = transaction.unwrap_or_else(|| Tx(self.client.new_transaction()));
         if key.is_none() {
@@ -258,13 +282,8 @@ impl Executor {
         through: Option<u64>,
         crash: Option<ClientCrash>,
     ) -> Outcome {
-        let submitted = self.submit_through(&submission, through);
-        let submitted = match crash {
-            Some(ClientCrash::Unanswered(after)) => match timeout(after, submitted).await {
-                Ok(submitted) => submitted,
-                Err(_) => return unanswered_outcome(),
-            },
-            Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => submitted.await,
+        let Some(submitted) = unless_crashed(crash, self.submit_through(&submission, through)).await else {
+            return unanswered_outcome();
         };
         match submitted {
             Ok((id, decision)) => {
@@ -366,6 +385,28 @@ fn clients(
     Ok((client(addresses.coordinators())?, nodes))
 }
 
+fn channels(connections: &Connections, addresses: &Addresses) -> Result<BTreeMap<u64, Channel>, BadAddress> {
+    let mut channels = BTreeMap::new();
+    for (node, address) in addresses.nodes() {
+        channels.insert(
+            node,
+            connections.channel(&Caller::Client, Member::Coordinator(node), address)?,
+        );
+    }
+    Ok(channels)
+}
+
+/// The answer to a request. None if the client crashes while it waits.
+pub(super) async fn unless_crashed<T>(
+    crash: Option<ClientCrash>,
+    answer: impl Future<Output = T>,
+) -> Option<T> {
+    match crash {
+        Some(ClientCrash::Unanswered(after)) => timeout(after, answer).await.ok(),
+        Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => Some(answer.await),
+    }
+}
+
 impl Submission {
     async fn send(
         &self,
@@ -401,16 +442,16 @@ pub(super) fn unanswered_outcome() -> Outcome {
     Outcome::Info(format!("{CLIENT_CANCELLED} without waiting for an answer"))
 }
 
-/// Groups steps by participant, sorted by name.
-fn by_participant(steps: &[Step]) -> BTreeMap<String, Vec<crate::wire::Step>> {
-    let mut branches: BTreeMap<String, Vec<crate::wire::Step>> = BTreeMap::new();
+/// The operation of each participant, sorted by name.
+fn branches(steps: &[Step], wants_result: bool) -> Result<Vec<(ParticipantId, Operation)>, ExecutorError> {
+    let mut branches: BTreeMap<ParticipantId, Steps> = BTreeMap::new();
     for step in steps {
-        branches
-            .entry(step.participant.clone())
-            .or_default()
-            .push(to_wire(step));
+        let branch = branches.entry(step.participant.parse()?).or_default();
+        branch.steps.push(to_wire(step));
+        branch.wants_result = wants_result;
     }
-    branches
+    let encode = |(name, steps): (ParticipantId, Steps)| (name, Operation::new(steps.encode_to_vec()));
+    Ok(branches.into_iter().map(encode).collect())
 }
 
 pub(super) fn to_wire(step: &Step) -> crate::wire::Step {

@@ -1,15 +1,16 @@
 //! Executes interactive transactions, including those whose clients crash.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tonic::transport::Channel;
 use unanimo_client::{CommitError, Decision, InteractiveTransaction};
 
-use super::executor::{Outcome, outcome_of, to_wire, unanswered_outcome};
+use super::executor::{Outcome, outcome_of, to_wire, unanswered_outcome, unless_crashed};
 use super::{ClientCrash, Executor};
 use crate::history::{Action, Answer, CLIENT_CANCELLED, Step, Tx};
-use crate::wire::ExecuteRequest;
 use crate::wire::store_client::StoreClient;
+use crate::wire::{ExecuteRequest, Visit};
 
 /// Divides the operation timeout to give an interactive transaction's deadline: 5 s for a timeout of 10 s.
 const DEADLINE_DIVISOR: u32 = 2;
@@ -18,6 +19,8 @@ const DEADLINE_DIVISOR: u32 = 2;
 const ABANDONED_DEADLINE: Duration = Duration::from_millis(500);
 /// Divides the operation timeout to give the timeout of one call to a participant: 2 s for a timeout of 10 s.
 const CALL_DIVISOR: u32 = 5;
+/// One in this many transactions is a chain of nested calls, chosen by the random bits of its id.
+const NESTED_IN: u128 = 4;
 
 impl Executor {
     /// Executes `Begin`, the calls and `Commit`, or the part before the client crashes.
@@ -51,32 +54,43 @@ impl Executor {
         if let Err(error) = called {
             return give_up(interactive, self.timeout, error).await;
         }
-        let committed = commit(interactive, self.timeout);
-        match crash {
-            Some(ClientCrash::Unanswered(after)) => timeout(after, committed)
-                .await
-                .unwrap_or_else(|_| unanswered_outcome()),
-            Some(ClientCrash::AfterBegin | ClientCrash::AfterCalls) | None => committed.await,
-        }
+        let committed = unless_crashed(crash, commit(interactive, self.timeout)).await;
+        committed.unwrap_or_else(unanswered_outcome)
     }
 
-    /// Executes the steps in order. Consecutive steps at one participant are one call.
+    /// Executes the steps in order. Consecutive steps at one participant are one visit, and usually one call.
+    /// In some transactions the client calls only the first store, and each store calls the next.
     async fn execute(&self, transaction: &InteractiveTransaction, steps: &mut [Step]) -> Result<(), String> {
-        for visit in steps.chunk_by_mut(|one, next| one.participant == next.participant) {
-            let participant = &visit[0].participant;
-            let Some(channel) = self.stores.get(participant) else {
-                return Err(format!("there is no participant {participant}"));
-            };
-            let wire_steps = visit.iter().map(to_wire).collect();
-            let mut request = tonic::Request::new(ExecuteRequest { steps: wire_steps });
-            request.set_timeout(self.timeout / CALL_DIVISOR);
-            let mut store = StoreClient::new(transaction.channel(channel.clone()));
-            let reply = store
-                .execute(request)
-                .await
-                .map_err(|status| format!("{participant}: {status}"))?;
+        let mut visits = Vec::new();
+        for visit in steps.chunk_by(|one, next| one.participant == next.participant) {
+            let participant = visit[0].participant.clone();
+            visits.push(Visit {
+                address: self.store(&participant)?.0.clone(),
+                participant,
+                steps: visit.iter().map(to_wire).collect(),
+            });
+        }
+        // A second visit of a participant would make the chain a cycle.
+        let members: BTreeSet<_> = visits.iter().map(|visit| &visit.participant).collect();
+        let is_nested =
+            members.len() == visits.len() && transaction.transaction().as_u128().is_multiple_of(NESTED_IN);
+        let depth = if is_nested { visits.len().max(1) } else { 1 };
+        let mut unread = steps.iter_mut();
+        for chain in visits.chunks(depth) {
+            let Visit {
+                participant, steps, ..
+            } = chain[0].clone();
+            let onward = chain[1..].to_vec();
+            let mut request = tonic::Request::new(ExecuteRequest { steps, onward });
+            request.set_timeout(self.timeout / CALL_DIVISOR * chain.len() as u32);
+            let mut store = StoreClient::new(transaction.channel(self.store(&participant)?.1.clone()));
+            let reply = store.execute(request).await;
+            let reply = reply.map_err(|status| format!("{participant}: {status}"))?;
             let mut cells = reply.into_inner().read.into_iter();
-            for step in visit {
+            for step in unread
+                .by_ref()
+                .take(chain.iter().map(|visit| visit.steps.len()).sum())
+            {
                 if let Action::Read { number, list } = &mut step.action {
                     let cell = cells.next().ok_or("the reply lacks a read")?;
                     (*number, *list) = (Some(cell.number), Some(cell.list));
@@ -84,6 +98,11 @@ impl Executor {
             }
         }
         Ok(())
+    }
+
+    fn store(&self, participant: &str) -> Result<&(String, Channel), String> {
+        let store = self.stores.get(participant);
+        store.ok_or_else(|| format!("there is no participant {participant}"))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Transfers under idempotency keys: concurrent requests through two nodes, later retries, retries after a
-//! lost reply, and reuse of a key for a different request.
+//! lost reply, and reuse of a key for a different request. Other keys allow several attempts, and get results
+//! or typed refusals; these keys are also looked up.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,6 +22,10 @@ const RETRY: u32 = 25;
 const MISMATCH: u32 = 8;
 const CONCURRENT_MISMATCH: u32 = 5;
 const LOST_REPLY: u32 = 4;
+/// Percentage of the operations that use keys with several attempts. The percentages above divide the others.
+const WITH_ATTEMPTS: u32 = 50;
+/// Of the new keys with several attempts, one in this many asks for too much money.
+const REFUSED_IN: u32 = 6;
 
 pub(super) struct KeysWorkload;
 
@@ -31,6 +36,8 @@ struct Payer {
     keys: u64,
     /// Used keys with their first requests.
     known: VecDeque<(String, Vec<Step>)>,
+    /// The same for keys with several attempts.
+    with_attempts: VecDeque<(String, Vec<Step>)>,
     /// A call whose reply was lost, to be retried next.
     pending_retry: Option<Call>,
 }
@@ -51,6 +58,7 @@ impl Workload for KeysWorkload {
             random,
             keys: 0,
             known: VecDeque::new(),
+            with_attempts: VecDeque::new(),
             pending_retry: None,
         })
     }
@@ -60,6 +68,9 @@ impl Work for Payer {
     fn next(&mut self) -> Request {
         if let Some(call) = self.pending_retry.take() {
             return self.through_any_node(call);
+        }
+        if self.random.random_ratio(WITH_ATTEMPTS, 100) {
+            return self.next_with_attempts();
         }
         let mut choice = PercentChoice::draw(&mut self.random);
         if choice.is(SINGLE) {
@@ -84,9 +95,7 @@ impl Work for Payer {
         }
         if choice.is(LOST_REPLY) {
             let call = self.new_key();
-            self.pending_retry = Some(call.clone());
-            let after = Duration::from_millis(self.random.random_range(0..30));
-            return Request::One(ClientRequest::from(call).crash(ClientCrash::Unanswered(after)));
+            return self.lose_reply(call);
         }
         let call = self.new_key();
         self.through_different_nodes([call.clone(), call])
@@ -94,6 +103,43 @@ impl Work for Payer {
 }
 
 impl Payer {
+    /// A new key, used once or by two concurrent calls, or a retry or lookup of an earlier one.
+    fn next_with_attempts(&mut self) -> Request {
+        let style = match self.random.random() {
+            true => Style::Attempts,
+            false => Style::Insisting,
+        };
+        let mut choice = PercentChoice::draw(&mut self.random);
+        if choice.is(2 * RETRY) && !self.with_attempts.is_empty() {
+            let index = self.random.random_range(0..self.with_attempts.len());
+            let (key, steps) = self.with_attempts[index].clone();
+            return match self.random.random_ratio(1, 3) {
+                true => Call::LookUp { key }.into(),
+                false => self.through_any_node(keyed_in(style, key, steps)),
+            };
+        }
+        let amount = match self.random.random_ratio(1, REFUSED_IN) {
+            true => money::too_much(&mut self.random),
+            false => money::amount(&mut self.random),
+        };
+        let (key, steps) = self.new_transfer(amount);
+        remember(&mut self.with_attempts, &key, &steps);
+        let first = keyed_in(Style::Attempts, key.clone(), steps.clone());
+        if choice.is(SINGLE) {
+            return first.into();
+        }
+        if choice.is(LOST_REPLY) {
+            return self.lose_reply(first);
+        }
+        self.through_different_nodes([first, keyed_in(style, key, steps)])
+    }
+
+    fn lose_reply(&mut self, call: Call) -> Request {
+        self.pending_retry = Some(call.clone());
+        let after = Duration::from_millis(self.random.random_range(0..30));
+        Request::One(ClientRequest::from(call).crash(ClientCrash::Unanswered(after)))
+    }
+
     fn new_key(&mut self) -> Call {
         let (key, steps) = self.take_key();
         keyed(key, steps)
@@ -101,9 +147,15 @@ impl Payer {
 
     /// A new key with its request.
     fn take_key(&mut self) -> (String, Vec<Step>) {
+        let amount = money::amount(&mut self.random);
+        let (key, steps) = self.new_transfer(amount);
+        remember(&mut self.known, &key, &steps);
+        (key, steps)
+    }
+
+    fn new_transfer(&mut self, amount: i64) -> (String, Vec<Step>) {
         self.keys += 1;
         let key = format!("client-{}-{}", self.number, self.keys);
-        let amount = money::amount(&mut self.random);
         let mut names = self.layout.names();
         names.shuffle(&mut self.random);
         names.truncate(2);
@@ -111,12 +163,7 @@ impl Payer {
             .into_iter()
             .map(|name| (name, money::account(self.random.random_range(0..ACCOUNTS))))
             .collect();
-        let steps = money::transfer(&accounts, amount);
-        if self.known.len() == REMEMBERED {
-            self.known.pop_front();
-        }
-        self.known.push_back((key.clone(), steps.clone()));
-        (key, steps)
+        (key, money::transfer(&accounts, amount))
     }
 
     fn known_key(&mut self) -> (String, Vec<Step>) {
@@ -155,10 +202,21 @@ impl Payer {
     }
 }
 
+fn remember(known: &mut VecDeque<(String, Vec<Step>)>, key: &str, steps: &[Step]) {
+    if known.len() == REMEMBERED {
+        known.pop_front();
+    }
+    known.push_back((key.to_owned(), steps.to_vec()));
+}
+
 fn keyed(key: String, steps: Vec<Step>) -> Call {
+    keyed_in(Style::OneShot, key, steps)
+}
+
+fn keyed_in(style: Style, key: String, steps: Vec<Step>) -> Call {
     Call::Transact {
         transaction: None,
-        style: Style::OneShot,
+        style,
         key: Some(key),
         steps,
     }

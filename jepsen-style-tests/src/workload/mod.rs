@@ -10,6 +10,7 @@
 //! checkers rely on that.
 
 mod append;
+mod attempts;
 mod bank;
 mod booking;
 mod executor;

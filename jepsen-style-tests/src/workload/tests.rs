@@ -77,7 +77,7 @@ fn delta(step: &Step) -> i64 {
 fn style(client_request: &ClientRequest) -> Option<Style> {
     match client_request.call {
         Call::Transact { style, .. } => Some(style),
-        Call::Query { .. } | Call::Abort { .. } => None,
+        Call::Query { .. } | Call::Abort { .. } | Call::LookUp { .. } => None,
     }
 }
 
@@ -228,7 +228,8 @@ fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other
     let requests = draw_requests(&KeysWorkload, 7);
     let mut first: BTreeMap<&str, &[Step]> = BTreeMap::new();
     let (mut duplicates, mut conflicts, mut again, mut other) = (0, 0, 0, 0);
-    for request in &requests {
+    let is_single_attempt = |request: &&Request| style(&client_requests(request)[0]) == Some(Style::OneShot);
+    for request in requests.iter().filter(is_single_attempt) {
         let keys: Vec<(&str, &[Step])> = client_requests(request)
             .iter()
             .map(|client_request| keyed(&client_request.call))
@@ -254,9 +255,32 @@ fn keys_are_used_concurrently_through_two_nodes_and_reused_for_retries_and_other
         first.entry(keys[0].0).or_insert(keys[0].1);
     }
     for count in [duplicates, conflicts, again, other] {
-        assert!(count > DRAWN / 10, "{duplicates} {conflicts} {again} {other}");
+        assert!(count > DRAWN / 20, "{duplicates} {conflicts} {again} {other}");
     }
     assert!(count_crashes(&all_client_requests(&requests))[2] > 0);
+}
+
+#[test]
+fn keys_with_attempts_are_looked_up_and_insisted_on_and_keep_their_request() {
+    let requests = draw_requests(&KeysWorkload, 7);
+    let mut first: BTreeMap<&str, &[Step]> = BTreeMap::new();
+    let (mut lookups, mut insisting) = (0, 0);
+    for client_request in all_client_requests(&requests) {
+        let call = &client_request.call;
+        if let Call::LookUp { key } = call {
+            assert!(first.contains_key(key.as_str()), "{key}");
+            lookups += 1;
+        } else if call.has_attempts() {
+            let (key, steps) = keyed(call);
+            assert_eq!(*first.entry(key).or_insert(steps), steps);
+            let insists = style(client_request) == Some(Style::Insisting);
+            insisting += usize::from(insists && client_request.through.is_some());
+        }
+    }
+    let refused = first.values().filter(|steps| delta(&steps[0]) < -100_000).count();
+    for count in [lookups, insisting, refused] {
+        assert!(count > DRAWN / 10, "{lookups} {insisting} {refused}");
+    }
 }
 
 fn keyed(call: &Call) -> (&str, &[Step]) {
@@ -282,7 +306,7 @@ fn every_node_is_queried_during_a_transaction_and_some_are_aborted() {
         let nodes: BTreeSet<u64> = calls()
             .filter_map(|call| match call {
                 Call::Query { node, .. } => Some(*node),
-                Call::Transact { .. } | Call::Abort { .. } => None,
+                Call::Transact { .. } | Call::Abort { .. } | Call::LookUp { .. } => None,
             })
             .collect();
         let ids: BTreeSet<Tx> = calls().filter_map(Call::transaction).collect();

@@ -16,7 +16,7 @@ use crate::run::RunResult;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its
 /// event.
-const COUNTERS: [&str; 37] = [
+const COUNTERS: [&str; 39] = [
     "another_request_refused",
     "outcome_queried",
     "branch_aborted",
@@ -34,6 +34,7 @@ const COUNTERS: [&str; 37] = [
     "inquiry",
     "interactive_committed",
     "leader_changed",
+    "nested_call_joined",
     "operation_repeated_at_a_peer",
     "power_loss_at_end",
     "power_lost_in_the_middle_of_work",
@@ -42,6 +43,7 @@ const COUNTERS: [&str; 37] = [
     "receipt_refused",
     "refused_by_a_service",
     "repeated_call_refused",
+    "result_received",
     "snapshot_taken",
     "stopped_after_a_failed_sync",
     "submitted_again",

@@ -7,7 +7,7 @@ use crate::checker::quiet::{Disturbances, MS};
 use crate::checker::transactions::{Attempt, Transaction, Transactions, same_request};
 use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Step};
-use crate::store::{INSUFFICIENT_BALANCE, LOCKED};
+use crate::store::{INSUFFICIENT_BALANCE, LOCKED, ON_PURPOSE};
 
 /// Covers operations that started and completed without a fault. Excluded are refusals by a store's own
 /// rules, requested aborts, retries, and operations cancelled by their client, whose error contains `went
@@ -96,7 +96,7 @@ fn excluded_keys<'a>(
     let mut requests: BTreeMap<&str, &[Step]> = BTreeMap::new();
     let named = transactions.known.values().flat_map(|known| &known.attempts);
     for attempt in named.chain(&transactions.unnamed) {
-        let Some(key) = key(attempt) else { continue };
+        let Some(key) = attempt.call().key() else { continue };
         let steps = attempt.call().steps();
         let first = requests.entry(key).or_insert(steps);
         if !same_request(first, steps) || attempt.was_cancelled() || !is_quiet(attempt) {
@@ -104,13 +104,6 @@ fn excluded_keys<'a>(
         }
     }
     excluded
-}
-
-fn key<'a>(attempt: &Attempt<'a>) -> Option<&'a str> {
-    match attempt.call() {
-        Call::Transact { key, .. } => key.as_deref(),
-        Call::Query { .. } | Call::Abort { .. } => None,
-    }
 }
 
 fn classify(
@@ -126,11 +119,14 @@ fn classify(
         .questions
         .iter()
         .any(|question| matches!(question.call(), Call::Abort { .. }));
-    let is_excluded = match key(attempt) {
+    let is_excluded = match attempt.call().key() {
         Some(key) => excluded_keys.contains(key),
         None => transaction.attempts.len() > 1,
     };
-    if reason.contains(LOCKED) || reason.contains(INSUFFICIENT_BALANCE) {
+    if [LOCKED, INSUFFICIENT_BALANCE, ON_PURPOSE]
+        .iter()
+        .any(|rule| reason.contains(rule))
+    {
         AttemptResult::Refused
     } else if to_be_aborted || is_excluded || attempt.was_cancelled() {
         AttemptResult::Excluded

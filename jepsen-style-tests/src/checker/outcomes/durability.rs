@@ -101,7 +101,7 @@ fn check_node_outcome(
 }
 
 /// Tolerance between successive clock readings on one machine.
-const SLACK_MS: u64 = 1_000;
+pub(super) const SLACK_MS: u64 = 1_000;
 
 /// Checks that an `Expired` answer, given no later than `at` (Unix milliseconds), did not come too early.
 ///

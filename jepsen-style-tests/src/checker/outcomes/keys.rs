@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::checker::transactions::{Attempt, DecisionKind, LikelyOutcome, Transactions, same_request};
 use crate::checker::unnamed::{UnnamedEffects, apart_ms};
 use crate::checker::{Case, Checker, Findings, needs};
-use crate::history::{Answer, Call, Step, Tx};
+use crate::history::{Answer, Step, Tx};
 
 pub(crate) struct Keys;
 
@@ -22,7 +22,7 @@ impl Checker for Keys {
     /// Applies if a request has a key or was retried.
     fn applies(&self, case: &Case<'_>) -> bool {
         let transactions = Transactions::of(case);
-        let keyed = |event: &crate::history::Event| key(&event.call).is_some();
+        let keyed = |event: &crate::history::Event| event.call.key().is_some();
         case.history.events.iter().any(keyed)
             || transactions
                 .known
@@ -40,7 +40,7 @@ impl Checker for Keys {
             .values()
             .flat_map(|transaction| &transaction.attempts);
         for attempt in attempts.chain(&transactions.unnamed) {
-            if let Some(key) = key(attempt.call()) {
+            if let Some(key) = attempt.call().key() {
                 keys.entry(key).or_default().push(*attempt);
             }
         }
@@ -95,7 +95,7 @@ fn split_by_retention<'a>(attempts: &[Attempt<'a>], window_ms: Option<u64>) -> V
         .collect()
 }
 
-/// Checks that a key stands for one transaction.
+/// Checks that a key stands for one transaction, apart from aborted attempts that have left it open.
 fn check_one_transaction(
     key: &str,
     attempts: &[Attempt<'_>],
@@ -106,7 +106,7 @@ fn check_one_transaction(
     let line = attempts.iter().map(Attempt::line).max();
     let ids: BTreeSet<Tx> = attempts
         .iter()
-        .filter(|a| a.decision().is_some())
+        .filter(|a| a.decision().is_some() && !a.left_key_open())
         .filter_map(|a| a.call().transaction())
         .collect();
     if ids.len() > 1 {
@@ -172,13 +172,6 @@ fn check_one_request(name: &str, attempts: &[Attempt<'_>], findings: &mut Findin
     }
 }
 
-fn key(call: &Call) -> Option<&str> {
-    match call {
-        Call::Transact { key, .. } => key.as_deref(),
-        Call::Query { .. } | Call::Abort { .. } => None,
-    }
-}
-
 fn format_ids(ids: &BTreeSet<Tx>) -> String {
     let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
     ids.join(", ")
@@ -189,7 +182,7 @@ mod tests {
     use super::*;
     use crate::checker::Verdict;
     use crate::checker::synthetic_run::{SyntheticRun, transfer, tx};
-    use crate::history::Style;
+    use crate::history::{Call, Style};
 
     fn keyed(transaction: Option<Tx>, cents: i64) -> Call {
         Call::Transact {
@@ -224,6 +217,26 @@ mod tests {
         let again = run.begin(keyed(Some(tx(2)), 5));
         run.complete_ok(again, Answer::Committed);
         run.assert(&Keys, &["two_transactions", "two_effects"]);
+    }
+
+    #[test]
+    fn only_one_attempt_under_a_key_has_effects() {
+        let mut run = SyntheticRun::new();
+        run.attempt(tx(1), Answer::Aborted("busy".to_owned()), None);
+        let mut open = run.clone();
+        run.attempt(tx(2), Answer::Committed, Some("a"));
+        run.apply(tx(2), &transfer(5));
+        run.assert(&Keys, &[]);
+        run.apply(tx(1), &transfer(5));
+        run.assert(&Keys, &["two_effects"]);
+        // An open key explains the effects of one later attempt, if a call got no answer.
+        open.apply(tx(2), &transfer(5));
+        open.assert(&Keys, &["effects_beside_the_key"]);
+        let again = open.begin(keyed(None, 5));
+        open.complete_info(again);
+        open.assert(&Keys, &[]);
+        open.apply(tx(3), &transfer(5));
+        open.assert(&Keys, &["effects_beside_the_key"]);
     }
 
     #[test]

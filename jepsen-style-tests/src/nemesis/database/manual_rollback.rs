@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
@@ -20,9 +19,10 @@ use crate::cluster::{CLUSTER, Caller, Cluster, Database, Member, Product};
 use crate::history::Tx;
 use crate::nemesis::messages::{channels, late, send_hold};
 use crate::network::{Host, Rule};
+use crate::store::encode_steps;
 use crate::tap::HoldRequest;
 use crate::wire::store_client::StoreClient;
-use crate::wire::{Add, SettleRequest, Step, Steps, step};
+use crate::wire::{Add, SettleRequest, Step, step};
 
 /// Timeout of each submitted transaction, and also the time limit for retries.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -206,7 +206,7 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
         cell: CELL.to_owned(),
         action: Some(step::Action::Add(Add { delta: 1, floor: 0 })),
     };
-    let operation = Operation::new(Steps { steps: vec![step] }.encode_to_vec());
+    let operation = Operation::new(encode_steps(vec![step]));
     Ok((member.to_string().parse().map_err(to_nemesis_error)?, operation))
 }
 

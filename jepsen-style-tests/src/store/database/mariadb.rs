@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message as _;
 use tonic::Status;
-use unanimo_core::TransactionId;
+use unanimo_core::{Reason, TransactionId};
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn, Params, Row};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Sql, Vote, Xa};
@@ -15,8 +14,9 @@ use unanimo_participant::{Enlistment, ParticipantOptions};
 use super::{PAGE, effects_of, list_from_text, list_to_text};
 use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
+use crate::store::run::Run;
 use crate::store::steps::{apply_all, cells_read, required_locks};
-use crate::wire::{Cell, Effect, Step, Steps};
+use crate::wire::{Cell, Effect, Step};
 
 /// Error codes of lock conflicts: a lock timeout, a deadlock, and a row that has changed since it was read.
 const LOCK_CONFLICTS: [u16; 3] = [1205, 1213, 1020];
@@ -87,7 +87,7 @@ impl Tables {
 impl Backend for MariaDbCells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
         let joined = self.xa.join(enlistment, async move |mut sql: Sql| {
-            execute_steps(&mut sql, &steps).await
+            execute_steps(&mut sql, &Run::joined(steps)).await
         });
         Ok(joined.await?)
     }
@@ -109,12 +109,15 @@ impl Backend for MariaDbCells {
 }
 
 async fn run(mut sql: Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    execute_steps(&mut sql, &Steps::decode(operation)?.steps).await?;
-    Ok(Vote::Yes)
+    match Run::begin(sql.transaction(), &operation) {
+        Ok(run) => run.vote(execute_steps(&mut sql, &run).await),
+        Err(reason) => Ok(reason.into()),
+    }
 }
 
 /// Executes steps, and returns the cells that they read. After an error the branch votes No.
-async fn execute_steps(sql: &mut Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
+async fn execute_steps(sql: &mut Sql, run: &Run) -> Result<Vec<Cell>, BoxError> {
+    let steps = &run.steps;
     let mut cells = lock(sql, steps).await.map_err(refusal)?;
     for name in apply_all(&mut cells, steps)? {
         let Cell { number, list, .. } = &cells[&name];
@@ -122,14 +125,8 @@ async fn execute_steps(sql: &mut Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxEr
         sql.exec_drop(update, (number, list_to_text(list), &name)).await?;
     }
     let insert = "insert into effects (transaction, steps) values (?, ?)";
-    let (transaction, encoded) = (
-        sql.transaction().to_string(),
-        Steps {
-            steps: steps.to_vec(),
-        },
-    );
-    sql.exec_drop(insert, (transaction, encoded.encode_to_vec()))
-        .await?;
+    let transaction = sql.transaction().to_string();
+    sql.exec_drop(insert, (transaction, run.record())).await?;
     Ok(cells_read(&cells, steps))
 }
 
@@ -171,7 +168,7 @@ pub(super) fn cell(row: Row) -> Result<Cell, BoxError> {
 pub(super) fn refusal(error: BoxError) -> BoxError {
     match error.downcast_ref::<mysql_async::Error>() {
         Some(mysql_async::Error::Server(refused)) if LOCK_CONFLICTS.contains(&refused.code) => {
-            format!("{LOCKED} ({})", refused.code).into()
+            Reason::busy(format!("{LOCKED} ({})", refused.code)).into()
         }
         _ => error,
     }

@@ -42,13 +42,14 @@ fn list_from_text(text: &str) -> Result<Vec<u64>, BoxError> {
 fn effects_of(rows: impl IntoIterator<Item = (String, Vec<u8>)>) -> Result<Vec<Effect>, BoxError> {
     let mut effects: Vec<Effect> = Vec::new();
     for (transaction, steps) in rows {
-        let steps = Steps::decode(steps.as_slice())?.steps;
+        let Steps { steps, result, .. } = Steps::decode(steps.as_slice())?;
         match effects.last_mut().filter(|last| last.transaction == transaction) {
             Some(last) => last.steps.extend(steps),
             None => effects.push(Effect {
                 transaction,
                 steps,
                 times: 1,
+                result,
             }),
         }
     }
@@ -76,7 +77,7 @@ mod tests {
         };
         let row = |transaction: &str, value| {
             let steps = vec![step(value)];
-            (transaction.to_owned(), Steps { steps }.encode_to_vec())
+            (transaction.to_owned(), crate::store::encode_steps(steps))
         };
         let effects = effects_of([row("t1", 1), row("t1", 2), row("t2", 3)]).unwrap();
         let steps: Vec<_> = effects.iter().map(|effect| effect.steps.clone()).collect();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message as _;
 use tonic::Status;
-use unanimo_core::TransactionId;
+use unanimo_core::{Reason, TransactionId};
 use unanimo_participant::{Enlistment, ParticipantOptions};
 use unanimo_postgres::tokio_postgres::types::ToSql;
 use unanimo_postgres::tokio_postgres::{self, NoTls, Row};
@@ -16,8 +15,9 @@ use super::{OWNER, PAGE, effects_of, list_from_text, list_to_text};
 use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
 use crate::store::locks::LockMode;
+use crate::store::run::Run;
 use crate::store::steps::{apply_all, cells_read, required_locks};
-use crate::wire::{Cell, Effect, Step, Steps};
+use crate::wire::{Cell, Effect, Step};
 
 /// SQLSTATE codes of lock conflicts: a lock timeout, a deadlock, and a serialisation failure.
 const LOCK_CONFLICTS: [&str; 3] = ["55P03", "40P01", "40001"];
@@ -56,7 +56,7 @@ impl PostgresCells {
 impl Backend for PostgresCells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
         let joined = self.postgres.join(enlistment, async move |sql: &mut Sql| {
-            execute_steps(sql, &steps).await
+            execute_steps(sql, &Run::joined(steps)).await
         });
         Ok(joined.await?)
     }
@@ -86,12 +86,15 @@ impl Backend for PostgresCells {
 }
 
 async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    execute_steps(sql, &Steps::decode(operation)?.steps).await?;
-    Ok(Vote::Yes)
+    match Run::begin(sql.transaction(), &operation) {
+        Ok(run) => run.vote(execute_steps(sql, &run).await),
+        Err(reason) => Ok(reason.into()),
+    }
 }
 
 /// Executes steps, and returns the cells that they read. After an error the branch votes No.
-async fn execute_steps(sql: &Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError> {
+async fn execute_steps(sql: &Sql, run: &Run) -> Result<Vec<Cell>, BoxError> {
+    let steps = &run.steps;
     let mut cells = lock(sql, steps).await.map_err(refusal)?;
     for name in apply_all(&mut cells, steps)? {
         let Cell { number, list, .. } = &cells[&name];
@@ -99,11 +102,7 @@ async fn execute_steps(sql: &Sql, steps: &[Step]) -> Result<Vec<Cell>, BoxError>
         sql.execute(update, &[&name, number, &list_to_text(list)]).await?;
     }
     let insert = "insert into effects (transaction, steps) values ($1, $2)";
-    let encoded = Steps {
-        steps: steps.to_vec(),
-    }
-    .encode_to_vec();
-    sql.execute(insert, &[&sql.transaction().to_string(), &encoded])
+    sql.execute(insert, &[&sql.transaction().to_string(), &run.record()])
         .await?;
     Ok(cells_read(&cells, steps))
 }
@@ -144,7 +143,9 @@ fn cell(row: &Row) -> Result<Cell, BoxError> {
 fn refusal(error: BoxError) -> BoxError {
     let refused = error.downcast_ref::<tokio_postgres::Error>();
     match refused.and_then(tokio_postgres::Error::code) {
-        Some(code) if LOCK_CONFLICTS.contains(&code.code()) => format!("{LOCKED} ({})", code.code()).into(),
+        Some(code) if LOCK_CONFLICTS.contains(&code.code()) => {
+            Reason::busy(format!("{LOCKED} ({})", code.code())).into()
+        }
         _ => error,
     }
 }

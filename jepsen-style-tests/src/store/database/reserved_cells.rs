@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tonic::Status;
-use unanimo_core::TransactionId;
+use unanimo_core::{Reason, TransactionId};
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Row};
 use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote};
 use unanimo_participant::{Enlistment, ParticipantOptions};
 
 use super::mariadb::{Tables, cell, refusal};
-use crate::store::LOCKED;
 use crate::store::backend::{Backend, BoxError};
+use crate::store::run::Run;
 use crate::store::steps::{apply_all, cells_read, required_locks};
+use crate::store::{LOCKED, encode_steps};
 use crate::wire::{Cell, Effect, Step, Steps};
 
 /// Cells in MariaDB that transactions reserve. `mariadb.sql` has the tables.
@@ -48,7 +49,7 @@ impl ReservedCells {
 
 impl Backend for ReservedCells {
     async fn join(&self, enlistment: &Enlistment, steps: Vec<Step>) -> Result<Vec<Cell>, Status> {
-        let operation = Steps { steps: steps.clone() }.encode_to_vec();
+        let operation = encode_steps(steps.clone());
         enlistment.join(operation.into()).await?;
         let internal = |error: BoxError| Status::internal(error.to_string());
         // Reading outside the transaction is safe, because no transaction changes reserved cells before the
@@ -96,18 +97,20 @@ impl Reservation for Rows {
     }
 
     async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
-        let steps = Steps::decode(operation.as_slice())?.steps;
-        let mut cells = take(sql, &steps).await.map_err(refusal)?;
+        let run = match Run::repeatable(sql.transaction(), operation) {
+            Ok(run) => run,
+            Err(reason) => return Ok(reason.into()),
+        };
+        let taken = take(sql, &run.steps).await.map_err(refusal);
         // Only checks that the steps are possible: `confirm` applies them.
-        apply_all(&mut cells, &steps)?;
-        Ok(Vote::Yes)
+        run.vote(taken.and_then(|mut cells| Ok(apply_all(&mut cells, &run.steps)?)))
     }
 
     async fn confirm(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        let steps = Steps::decode(operation.as_slice())?.steps;
-        let names = names(&steps);
+        let run = Run::repeatable(sql.transaction(), operation)?;
+        let names = names(&run.steps);
         let mut cells = by_name(sql.exec(select(&names), names).await?)?;
-        for name in apply_all(&mut cells, &steps)? {
+        for name in apply_all(&mut cells, &run.steps)? {
             let Cell { number, list, .. } = &cells[&name];
             let update = "update cells set number = ?, list = ? where name = ?";
             sql.exec_drop(update, (number, super::list_to_text(list), &name))
@@ -115,8 +118,8 @@ impl Reservation for Rows {
         }
         let transaction = sql.transaction().to_string();
         let insert = "insert into effects (transaction, steps) values (?, ?)";
-        sql.exec_drop(insert, (transaction, operation.clone())).await?;
-        free(sql, &steps).await
+        sql.exec_drop(insert, (transaction, run.record())).await?;
+        free(sql, &run.steps).await
     }
 
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
@@ -148,7 +151,7 @@ async fn take(sql: &mut Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, B
         taken += sql.affected_rows();
     }
     if taken < wanted {
-        return Err(LOCKED.into());
+        return Err(Reason::busy(LOCKED).into());
     }
     by_name(sql.exec(select(&names), names).await?)
 }

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use unanimo_core::Timestamp;
 use unanimo_core::participant::must_apply;
+use unanimo_core::{Output, Timestamp};
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 use unanimo_table::{Batch, MemoryTable, Table, TableError};
 
@@ -34,6 +34,21 @@ impl Changes {
             .map(|(account, by)| format!("{account}:{by}"))
             .collect();
         words.join(" ").into()
+    }
+
+    /// The result of a one-shot branch with these changes. Half of the transactions have results.
+    pub(crate) fn result(&self, transaction: TransactionId) -> Option<Output> {
+        let has_result = !self.0.is_empty() && transaction.as_u128().is_multiple_of(2);
+        has_result.then(|| Output::new(self.encode()))
+    }
+
+    /// The Yes of a branch that holds these changes.
+    pub(crate) fn yes(&self, transaction: TransactionId) -> Preparation {
+        let redo = self.encode();
+        match self.result(transaction) {
+            Some(result) => Preparation::YesWith { redo, result },
+            None => Preparation::Yes { redo },
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
@@ -273,10 +288,10 @@ impl ResourceManager for Bank {
         for (account, by) in changes.0 {
             *held.0.entry(account).or_default() += by;
         }
-        let redo = held.encode();
+        let yes = held.yes(transaction);
         drop(shared);
         self.trace(transaction, "is prepared");
-        Ok(Preparation::Yes { redo })
+        Ok(yes)
     }
 
     async fn extend(

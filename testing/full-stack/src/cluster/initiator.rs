@@ -271,13 +271,14 @@ async fn call(
     branches: &Branches,
     timeout: Duration,
 ) -> Answer {
-    let branches = branches
+    let operations = branches
         .iter()
         .map(|(participant, changes)| (participant.clone(), Operation::new(changes.encode())))
         .collect();
-    match client.submit_for_answer(transaction, branches, timeout).await {
+    match client.submit_for_answer(transaction, operations, timeout).await {
         Ok(answer) => {
             ledger.check_visible(&answer);
+            ledger.check_results(&answer, branches);
             answer_of(answer.decision)
         }
         Err(SubmitError::Refused { reason, .. }) => Answer::Refused(reason_name(reason)),

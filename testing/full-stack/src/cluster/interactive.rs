@@ -1,7 +1,8 @@
 //! Transfers as interactive transactions, through a proxy that repeats calls.
 //!
 //! The application splits each bank's change into several operations and calls, so that a call that joins
-//! twice, or a branch that has lost a call, leaves a wrong balance.
+//! twice, or a branch that has lost a call, leaves a wrong balance. Or it calls only the first bank, and
+//! each bank calls the next.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,12 +19,14 @@ use unanimo_transport::Connector as _;
 use super::bank::Changes;
 use super::history::Answer;
 use super::initiator::{Branches, Initiator, answer_of};
-use super::teller::{self, OPERATION};
+use super::teller::{self, ONWARD, OPERATION};
 use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address};
 
 /// How often the application makes a call that has failed without effect.
 const ATTEMPTS: usize = 3;
+/// Share of the transactions that are a chain of nested calls, in percent.
+const NESTED: u64 = 30;
 
 /// What the proxy does with a call besides forwarding it.
 #[derive(Clone)]
@@ -92,7 +95,18 @@ async fn call_banks(
     rng: &mut SeededRng,
     branches: &Branches,
 ) -> Result<(), Box<dyn Error>> {
-    for (participant, changes) in branches {
+    let direct = if rng.with_probability(NESTED) {
+        1
+    } else {
+        branches.len()
+    };
+    let mut onward = HeaderMap::new();
+    for (participant, changes) in branches.iter().skip(direct) {
+        let hosts = initiator.plan.hosts_of(participant.as_str());
+        let visit = [rng.pick(&hosts).as_bytes(), b"=", &changes.encode()].concat();
+        onward.append(ONWARD, HeaderValue::from_bytes(&visit)?);
+    }
+    for (participant, changes) in branches.iter().take(direct) {
         let hosts = initiator.plan.hosts_of(participant.as_str());
         let processes = hosts
             .iter()
@@ -100,7 +114,8 @@ async fn call_banks(
         let processes = processes.collect::<Result<Vec<_>, _>>()?;
         let process = rng.pick(&processes);
         for operations in split(changes, rng.between(1, 3)).chunks(rng.between(1, 2) as usize) {
-            let mut headers = HeaderMap::new();
+            // Only the first call has the chain.
+            let mut headers = std::mem::take(&mut onward);
             for operation in operations {
                 headers.append(OPERATION, HeaderValue::from_maybe_shared(operation.encode())?);
             }

@@ -76,6 +76,25 @@ impl Ledger {
         }
     }
 
+    /// Checks that the answer to a commit has the result of each branch.
+    pub(crate) fn check_results(
+        &self,
+        answer: &unanimo_client::Answer,
+        branches: &BTreeMap<ParticipantId, Changes>,
+    ) {
+        let transaction = answer.transaction;
+        for (member, changes) in branches.iter().filter(|_| answer.decision.is_commit()) {
+            let (received, given) = (answer.results.get(member), changes.result(transaction));
+            if received != given.as_ref() {
+                let what =
+                    format!("{member} gave {given:?} in {transaction}, and the answer has {received:?}");
+                self.notes.record_violation("wrong_result", what);
+            } else if received.is_some() {
+                self.notes.count("result_received");
+            }
+        }
+    }
+
     /// Records the answer to a call.
     pub(crate) fn complete(
         &self,

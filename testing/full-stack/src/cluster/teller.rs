@@ -1,6 +1,7 @@
 //! The method through which applications call a bank in interactive transactions.
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -8,17 +9,21 @@ use std::task::{Context, Poll};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tonic::body::Body;
-use tonic::codegen::http::{HeaderMap, Request, Response, StatusCode, Uri};
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use tonic::server::NamedService;
 use tonic::service::Routes;
-use tower::{Layer as _, Service};
+use tower::{Layer as _, Service, ServiceExt as _};
 use unanimo_participant::{Bytes, Enlistment, JoinError, JoinLayer, Participant};
+use unanimo_transport::Connector as _;
 
+use crate::environment::network::{SimulatedConnector, address};
 use crate::notes::Notes;
 
 /// The header with the operations of a call, one in each value. A call has no body, so that a proxy can copy
 /// it.
 pub(crate) const OPERATION: &str = "operation";
+/// The header with the rest of a chain of nested calls: a host and its operation in each value, as `p2=0:5`.
+pub(crate) const ONWARD: &str = "onward";
 
 /// One in this many calls is shed. The application then makes the call again, while a copy of the first one
 /// may still arrive.
@@ -49,7 +54,7 @@ impl NamedService for Teller {
 }
 
 impl Teller {
-    /// Joins the operations of a call in order, up to the first that fails.
+    /// Joins the operations of a call in order, up to the first that fails. Then calls the next bank.
     async fn change(self, request: Request<Body>) -> StatusCode {
         if self
             .calls
@@ -71,7 +76,32 @@ impl Teller {
                 return StatusCode::CONFLICT;
             }
         }
-        StatusCode::OK
+        let called = self.call_next(enlistment, &request.headers).await;
+        called.unwrap_or(StatusCode::BAD_GATEWAY)
+    }
+
+    /// Calls the next bank of a chain, if there is one, and returns its status.
+    async fn call_next(
+        &self,
+        enlistment: &Enlistment,
+        headers: &HeaderMap,
+    ) -> Result<StatusCode, Box<dyn Error + Send + Sync>> {
+        let mut onward = headers.get_all(ONWARD).iter();
+        let Some(next) = onward.next() else {
+            return Ok(StatusCode::OK);
+        };
+        let (host, operation) = next.to_str()?.split_once('=').ok_or("no operation")?;
+        let mut headers = HeaderMap::new();
+        headers.insert(OPERATION, HeaderValue::from_str(operation)?);
+        for visit in onward {
+            headers.append(ONWARD, visit.clone());
+        }
+        let bank = enlistment.channel(SimulatedConnector.channel(&address(host))?);
+        let status = bank.oneshot(request(headers)).await?.status();
+        if status.is_success() {
+            self.notes.count("nested_call_joined");
+        }
+        Ok(status)
     }
 }
 

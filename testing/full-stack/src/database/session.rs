@@ -143,10 +143,10 @@ impl Session {
             self.trace(server, transaction, "is refused: insufficient funds");
             return Ok(no("not enough"));
         }
-        let redo = changes.encode();
+        let yes = changes.yes(transaction);
         server.work.insert(transaction, (self.process.clone(), changes));
         self.trace(server, transaction, "is prepared");
-        Ok(Preparation::Yes { redo })
+        Ok(yes)
     }
 
     /// Removes a promise for its decision, and checks that decision (R3).
