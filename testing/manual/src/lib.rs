@@ -5,6 +5,10 @@
 //! `tests/pages.rs` checks that no such page is missing, and follows the links of all pages.
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+mod readme {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/consumers.md")]
 mod guides_consumers {}
 
