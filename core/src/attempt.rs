@@ -10,6 +10,9 @@
 //! never run at the same time, and none starts after a commit. A late copy of a request names an earlier
 //! attempt, or none, so it starts nothing.
 //!
+//! A one-shot attempt also waits until the members have acknowledged the abort of the previous one. Otherwise
+//! a member could refuse it for good, merely because the money is still reserved for its predecessor.
+//!
 //! A key that was bound for a [single attempt](Attempt::Only) never passes. Its initiator takes a new key
 //! after an abort, so a further attempt under the old key could commit beside the new one.
 

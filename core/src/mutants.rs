@@ -58,6 +58,7 @@ pub enum Mutant {
     M45,
     M46,
     M47,
+    M48,
     F1,
     F2,
     F3,
@@ -94,7 +95,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 47] = [
+    pub const ALL: [Self; 48] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -142,6 +143,7 @@ impl Mutant {
         Self::M45,
         Self::M46,
         Self::M47,
+        Self::M48,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -210,6 +212,7 @@ impl Mutant {
             Self::M45 => "a late copy of a request starts another attempt",
             Self::M46 => "a Prepared record lacks the result",
             Self::M47 => "a branch does not compare its work with a receipt that lists nested calls",
+            Self::M48 => "an attempt starts while a member still holds the work of the previous one",
             Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
             Self::F3 => "a stream to another node is connected before there is anything to send",

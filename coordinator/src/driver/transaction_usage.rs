@@ -108,7 +108,7 @@ impl TransactionUsage {
         })
     }
 
-    /// Counts a duplicate call for an active request. The in-flight limits are doubled for these calls,
+    /// Counts a call that waits for another transaction's task. The in-flight limits are doubled for these calls,
     /// because up to twice as many transactions are in flight while votes are overdue.
     pub(super) fn admit_repeated(
         self: &Arc<Self>,

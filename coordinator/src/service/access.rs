@@ -296,6 +296,11 @@ pub(super) fn check_participants<'a>(
     }
 }
 
+/// Whether the caller may read the results and typed refusals of a participant.
+pub(super) fn may_read_values(extensions: &Extensions, participant: &ParticipantId) -> bool {
+    client(extensions).is_none() || check_participants(Call::Submit, extensions, [participant]).is_ok()
+}
+
 /// Refuses a call if the caller's role does not cover the node that the call names.
 pub(super) fn check_node(call: Call, extensions: &Extensions, node: u64) -> Result<(), Status> {
     match principal(extensions) {

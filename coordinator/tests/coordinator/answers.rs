@@ -180,6 +180,50 @@ async fn a_service_that_stays_busy_or_silent_ends_the_call_with_a_definite_failu
     fails_for(Cause::Deadline).await;
 }
 
+/// The wallet would refuse the next attempt, because the money is still reserved for the previous one.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_attempt_starts_until_the_members_have_released_the_previous_one() {
+    let payments = Payments::start(1).await;
+    payments.wallet.change(|behaviour| behaviour.acknowledges = false);
+    votes(&payments.ledger, Reason::failed("a defect"));
+    let first = failed(payments.pay("k", 1)).await.transaction;
+
+    votes(&payments.wallet, Vote::refuse("insufficient funds"));
+    votes(&payments.ledger, Vote::Yes);
+    let given_up = v1::SubmitRequest {
+        voting_timeout_ms: 100,
+        ..payments.attempt("k", Some(first))
+    };
+    assert_eq!(payments.send(&given_up).await.unwrap(), first);
+
+    votes(&payments.wallet, Vote::Yes);
+    payments.wallet.change(|behaviour| behaviour.acknowledges = true);
+    let is_released = async || {
+        let next = payments.send(&given_up).await.unwrap();
+        assert_eq!(next, first, "a late copy has got the key");
+        let outcome = payments.pay("k", 1).run().await.unwrap();
+        matches!(outcome, Outcome::Committed(_)).then_some(())
+    };
+    eventually("a commit", is_released).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_with_a_short_timeout_follows_an_earlier_failure() {
+    let payments = Payments::start(1).await;
+    votes(&payments.wallet, Reason::failed("a defect"));
+    failed(payments.pay("k", 1)).await;
+    votes(&payments.wallet, Vote::Yes);
+    eventually("a commit", async || {
+        let outcome = payments
+            .pay("k", 1)
+            .timeout(Duration::from_millis(99))
+            .run()
+            .await;
+        matches!(outcome, Ok(Outcome::Committed(_))).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failure_is_left_to_a_later_call_which_may_differ() {
     let payments = Payments::start(1).await;

@@ -66,6 +66,10 @@ pub enum KeyStep {
     Bound(KeyBinding),
     /// Call [`bind_key`] again after a read barrier.
     ReadBarrier,
+    /// Members may still hold the work of this aborted attempt. Deliver its abort, and call [`bind_key`] again
+    /// when they have acknowledged it. To give up, first [abort](super::abort) the request's own transaction,
+    /// so that no late copy of the request starts it.
+    AwaitRelease(TransactionId),
     /// Propose this binding with the request's `after`, then call [`resolve_key`] with the binding that the
     /// table has recorded.
     Bind {
@@ -92,16 +96,20 @@ pub fn bind_key<N: Node>(
         holder: *holder,
         others: BTreeSet::new(),
     };
-    if let Lookup::Bound(known) = look_up(node.table(), key, &binding)?
-        && !may_pass_key(node.table(), key, &binding, keyed.after)?
-    {
-        // For a caller without TLS, the lookup may fall back to another client's binding, although a deposed
-        // leader's stale table merely lacks the caller's own.
-        let is_own = !known.may_be_foreign(client.as_ref(), request.request_hash);
-        return Ok(match freshness {
-            Freshness::Applied if !is_own || may_be_outdated(node, &known)? => KeyStep::ReadBarrier,
-            Freshness::Applied | Freshness::Confirmed => KeyStep::Bound(known),
-        });
+    if let Lookup::Bound(known) = look_up(node.table(), key, &binding)? {
+        let passes = may_pass_key(node.table(), key, &binding, keyed.after)?;
+        if !passes || is_given_up(node, keyed)? {
+            // For a caller without TLS, the lookup may fall back to another client's binding, although a
+            // deposed leader's stale table merely lacks the caller's own.
+            let is_own = !known.may_be_foreign(client.as_ref(), request.request_hash);
+            return Ok(match freshness {
+                Freshness::Applied if !is_own || may_be_outdated(node, &known)? => KeyStep::ReadBarrier,
+                Freshness::Applied | Freshness::Confirmed => KeyStep::Bound(known),
+            });
+        }
+        if let Some(previous) = unreleased_attempt(node, keyed)? {
+            return Ok(KeyStep::AwaitRelease(previous));
+        }
     }
     let starts = match commit(node, request, freshness)? {
         CommitStep::ReadBarrier => return Ok(KeyStep::ReadBarrier),
@@ -112,6 +120,29 @@ pub fn bind_key<N: Node>(
         return Ok(KeyStep::Bound(binding));
     }
     Ok(KeyStep::Bind { binding, starts })
+}
+
+/// The previous attempt, if a member has not acknowledged its abort. Its reservation could make that member
+/// refuse the next attempt, and a refusal is final. An interactive attempt has done its work by now.
+fn unreleased_attempt<N: Node>(
+    node: &N,
+    keyed: &KeyedRequest<'_>,
+) -> Result<Option<TransactionId>, N::Error> {
+    let waits = *keyed.attempt == Attempt::OneShot && !mutants::is_on(Mutant::M48);
+    let Some(previous) = keyed.after.filter(|_| waits) else {
+        return Ok(None);
+    };
+    let record = node.table().record(previous)?;
+    Ok(record.filter(|record| !record.is_ended()).map(|_| previous))
+}
+
+/// Whether a one-shot attempt was decided before it got the key. It must not get it, because its own record
+/// would hide that the previous attempt is not released.
+fn is_given_up<N: Node>(node: &N, keyed: &KeyedRequest<'_>) -> Result<bool, N::Error> {
+    if *keyed.attempt != Attempt::OneShot {
+        return Ok(false);
+    }
+    Ok(node.table().record(keyed.request.transaction)?.is_some())
 }
 
 /// Whether the key may have passed to a later attempt that a stale table lacks. That attempt may have
@@ -137,6 +168,9 @@ pub enum KeyResolution {
     /// The key belongs to the interactive transaction of another call, whose initiator may have died. Join
     /// it, or request the votes of these members without receipts.
     Adopt(Members),
+    /// As `Run`, but call [`resolve_key`] again instead of answering: this caller takes every abort as final,
+    /// and the bound attempt may leave the key open.
+    AwaitDecision,
     /// Answer with this decision of the bound transaction.
     Decided(Decision),
     /// The key has been released and bound anew. Answer with this decision of the request's own transaction.
@@ -155,6 +189,9 @@ pub fn resolve_key<N: Node>(
     match (keyed.attempt, &binding.attempt) {
         (Attempt::Only, Attempt::Only) | (Attempt::OneShot, Attempt::Only | Attempt::OneShot) if is_same => {
             return Ok(KeyResolution::Run);
+        }
+        (Attempt::Only, Attempt::OneShot) if is_same && decision_of(node, binding)?.is_none() => {
+            return Ok(KeyResolution::AwaitDecision);
         }
         (Attempt::Interactive { .. }, Attempt::Interactive { members, .. }) if is_own => {
             return Ok(match is_same && transaction == binding.transaction {

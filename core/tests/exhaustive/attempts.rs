@@ -41,6 +41,7 @@ const IN_TURN: &str = "an attempt starts only after the others are aborted, and 
 const FINAL: &str = "a final answer never changes";
 const TRUE_ANSWERS: &str = "an answer has its attempt's decision, standing and own vote";
 const LATE_COPY: &str = "a late copy of a request starts nothing";
+const RELEASED: &str = "an attempt starts only after the members have released the others";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -95,6 +96,8 @@ struct State {
     /// Every transaction that a leader has taken for the key's, with its binding.
     bound: BTreeMap<u8, KeyBinding>,
     started: BTreeSet<u8>,
+    /// The requests that have waited for the release of an attempt, and may give up.
+    held_back: BTreeSet<u8>,
     broken: Option<&'static str>,
 }
 
@@ -115,6 +118,10 @@ enum Step {
     /// The caller with this number gets the decision that it waits for, or repeats its request.
     EndWait(u8, Reply),
     Hurry(u8),
+    /// The member acknowledges the abort of this transaction.
+    Release(u8),
+    /// The leader ends the wait of this request.
+    GiveUp(u8),
     Depose,
 }
 
@@ -148,6 +155,8 @@ impl coordinator::Node for Leader<'_> {
 struct Attempts {
     callers: Vec<Caller>,
     may_depose: bool,
+    /// Whether a member holds the work of a busy attempt until a step of its own.
+    has_holds: bool,
     names: Names,
     receipts: Receipts,
 }
@@ -158,6 +167,7 @@ impl Attempts {
         Self {
             callers: callers.to_vec(),
             may_depose,
+            has_holds: false,
             names: Names::new(&[(last, 0b11), (last, 0b01)]),
             receipts: Receipts::new(),
         }
@@ -259,6 +269,7 @@ impl Attempts {
         match step {
             KeyStep::Bound(binding) => self.resolve(state, request, &leader, binding, reply),
             KeyStep::Bind { binding, .. } => _ = state.proposed.insert(request, binding),
+            KeyStep::AwaitRelease(_) => _ = state.held_back.insert(request),
             KeyStep::ReadBarrier => unreachable!("a second read barrier"),
         }
     }
@@ -281,7 +292,16 @@ impl Attempts {
         let is_open = |earlier| self.standing(state, earlier) == Some(Standing::Open);
         let is_in_turn = self.chain(state, transaction).all(is_open);
         state.require(is_in_turn, IN_TURN);
-        state.require(!state.sent[&transaction].is_spent, LATE_COPY);
+        // A request that has given up may still get the key, but it is aborted already.
+        let is_aborted =
+            self.decision(&state.table, transaction).is_some() && state.held_back.contains(&transaction);
+        state.require(is_aborted || !state.sent[&transaction].is_spent, LATE_COPY);
+        let is_released = |earlier| {
+            let record = state.table.records().get(&self.names.id(earlier));
+            record.is_none_or(|record| record.unacknowledged.is_empty())
+        };
+        let are_released = self.chain(state, transaction).all(is_released);
+        state.require(are_released, RELEASED);
     }
 
     /// Continues a request whose key has this binding.
@@ -318,6 +338,11 @@ impl Attempts {
                 &members,
                 &self.receipts,
             )),
+            // The caller's next copy of the request stands for the second resolution.
+            Ok(KeyResolution::AwaitDecision) => {
+                state.started.insert(transaction);
+                return;
+            }
             Ok(KeyResolution::Decided(decision)) => (CommitStep::Answer(decision), true),
             Err(Refusal::Mismatch { .. }) => {
                 // A deposed leader may not know yet that an attempt of another kind is final.
@@ -327,6 +352,12 @@ impl Attempts {
                     last.filter(is_known)
                         .is_none_or(|last| hash(last) != hash(request)),
                     FINAL,
+                );
+                // An equal request is not refused while it may still commit.
+                let is_equal = binding.request_hash == hash(request);
+                state.require(
+                    !is_equal || self.decision(leader.0, transaction).is_some(),
+                    TRUE_ANSWERS,
                 );
                 return self.hear(state, request, None, reply);
             }
@@ -390,16 +421,24 @@ impl Attempts {
             Decision::Abort(AbortReason::VotedNo { participant, reason })
         });
         let request_hash = state.bound[&transaction].request_hash;
+        let holders = match self.has_holds && cause == Some(Cause::Busy) {
+            true => self.holder(),
+            false => Members::new(),
+        };
         Arc::make_mut(&mut state.table).apply(&Command::Decide(Proposal {
             transaction: self.names.id(transaction),
             decision,
             results: Results::new(),
             request_hash,
-            members: Members::new(),
-            unacknowledged: Members::new(),
+            members: holders.clone(),
+            unacknowledged: holders,
             witnesses: BTreeMap::new(),
             decided_at: NOW,
         }));
+    }
+
+    fn holder(&self) -> Members {
+        Members::from([self.names.participant(1).clone()])
     }
 
     /// None if the step is not possible.
@@ -425,6 +464,20 @@ impl Attempts {
             Step::Hurry(request) => {
                 state.awaiting(request, Reply::Heard)?;
                 self.send_next(state, request, request, false);
+            }
+            Step::Release(transaction) => {
+                Arc::make_mut(&mut state.table).apply(&Command::Acknowledge {
+                    transactions: vec![self.names.id(transaction)],
+                    participants: self.holder(),
+                    witnesses: BTreeMap::new(),
+                });
+            }
+            Step::GiveUp(request) => {
+                let (leader, id) = (Leader(&state.table), self.names.id(request));
+                let step = coordinator::abort(&leader, id, &Members::new(), NOW, Freshness::Applied);
+                if let AbortStep::Decide(proposal) = step.unwrap() {
+                    Arc::make_mut(&mut state.table).apply(&Command::Decide(proposal));
+                }
             }
             Step::Depose => state.stale = Some(Arc::clone(&state.table)),
         }
@@ -513,6 +566,7 @@ impl Model for Attempts {
             proposed: BTreeMap::new(),
             bound: BTreeMap::new(),
             started: BTreeSet::new(),
+            held_back: BTreeSet::new(),
             broken: None,
         };
         for request in self.first_requests() {
@@ -555,8 +609,11 @@ impl Model for Attempts {
             if self.decision(&state.table, transaction).is_none() {
                 let causes = [None, Some(Cause::Busy), Some(Cause::Refused)];
                 steps.extend(causes.map(|cause| Step::Decide(transaction, cause)));
+            } else if self.has_holds {
+                steps.push(Step::Release(transaction));
             }
         }
+        steps.extend(state.held_back.iter().copied().map(Step::GiveUp));
         if self.may_depose && state.stale.is_none() {
             steps.push(Step::Depose);
         }
@@ -580,6 +637,7 @@ impl Model for Attempts {
                 state.broken != Some(TRUE_ANSWERS)
             }),
             Property::always(LATE_COPY, |_, state: &State| state.broken != Some(LATE_COPY)),
+            Property::always(RELEASED, |_, state: &State| state.broken != Some(RELEASED)),
             Property::always("a lookup is true", Self::lookups_are_true),
             Property::sometimes(
                 "a later attempt commits, and all callers end",
@@ -644,4 +702,9 @@ fn at_most_one_attempt_commits_and_its_answer_is_final() {
     for (name, callers, may_depose) in scopes {
         crate::explore(&format!("attempts, {name}"), Attempts::new(callers, may_depose));
     }
+    let holding = Attempts {
+        has_holds: true,
+        ..Attempts::new(&[caller(Retrying, 3), caller(Retrying, 1)], true)
+    };
+    crate::explore("attempts, a member releases late", holding);
 }

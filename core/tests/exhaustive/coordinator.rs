@@ -103,7 +103,7 @@ impl State {
                     after: None,
                 },
             ),
-            step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
+            step @ (Ok(KeyStep::ReadBarrier | KeyStep::AwaitRelease(_)) | Err(_)) => unreachable!("{step:?}"),
         }
     }
 

@@ -40,7 +40,7 @@ impl World {
                 );
                 self.coordinator_mut(node).awaiting_binding.push(asked);
             }
-            step @ (Ok(KeyStep::ReadBarrier) | Err(_)) => unreachable!("{step:?}"),
+            step @ (Ok(KeyStep::ReadBarrier | KeyStep::AwaitRelease(_)) | Err(_)) => unreachable!("{step:?}"),
         }
     }
 

@@ -89,6 +89,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M43 | Mutant::M44 => vec![keys("kill-leader"), model()],
         // Runs do not replay requests with keys.
         Mutant::M45 => vec![model()],
+        // The checkers accept any refusal for lack of money.
+        Mutant::M48 => vec![model()],
         // A vote has to be requested again after the participant's restart, as a new leader does.
         Mutant::M46 => vec![keys("kill-all"), model()],
         Mutant::F1 => vec![raft("raft_config::")],

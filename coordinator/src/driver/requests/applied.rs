@@ -87,7 +87,7 @@ impl Driver {
     }
 
     /// The task that delivers this decision. A leader starts it ahead of the sweep, within the same limits.
-    fn delivery_of(
+    pub(super) fn delivery_of(
         &self,
         transaction: TransactionId,
         record: DecisionRecord,

@@ -6,7 +6,10 @@
 use tonic::{Extensions, Request, Response, Status};
 use unanimo_core::attempt::{self, Attempt};
 use unanimo_core::coordinator::{AnswerWhen, ClientKey, CommitRequest, KeyedRequest};
-use unanimo_core::{Cause, IdempotencyKey, Members, Output, Receipts, TransactionId, Vote, access};
+use unanimo_core::{
+    AbortReason, Cause, Decision, IdempotencyKey, Members, Output, Reason, Receipts, TransactionId, Vote,
+    access,
+};
 use unanimo_proto::identity::check_pinned;
 use unanimo_proto::v1::get_outcome_reply::Known;
 use unanimo_proto::{
@@ -18,7 +21,7 @@ use unanimo_transport::Deadline;
 
 use super::CoordinatorService;
 use crate::driver::{DecidedAttempt, DriverError, Timing};
-use crate::service::access::{check_participants, client, holder};
+use crate::service::access::{check_participants, client, holder, may_read_values};
 use crate::service::{GrpcResult, LeaderClient};
 
 /// The key of a call, and the aborted attempt that the call follows.
@@ -282,14 +285,25 @@ impl CoordinatorService {
         when: AnswerWhen,
         caller: &Extensions,
     ) -> Result<v1::Outcome, Status> {
-        if !decided.decision.is_commit() {
-            return Ok(Outcome(decided.decision).into());
+        // Whoever knows a transaction's id can ask for its outcome, so values are checked one by one.
+        if let Decision::Abort(mut abort) = decided.decision {
+            if let AbortReason::VotedNo { participant, reason } = &mut abort
+                && reason.value().is_some()
+                && !may_read_values(caller, participant)
+            {
+                *reason = Reason::new(
+                    reason.cause(),
+                    "the refusal is withheld: this client may not use the participant",
+                );
+            }
+            return Ok(Outcome(Decision::Abort(abort)).into());
         }
         let remaining = caller.get::<Deadline>().map(|deadline| deadline.remaining());
-        let (results, unapplied) = self
+        let (mut results, unapplied) = self
             .driver
             .until_applied(decided.transaction, when, remaining)
             .await?;
+        results.retain(|participant, _| may_read_values(caller, participant));
         Ok(v1::Outcome::committed(&results, unapplied.as_ref()))
     }
 }

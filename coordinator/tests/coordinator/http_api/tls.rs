@@ -25,6 +25,7 @@ async fn certificates_roles_and_revocations_are_those_of_grpc() {
         "cert participant wallet",
         "cert client billing --may-use wallet",
         "cert client shop",
+        "cert client stock --may-use warehouse",
     ] {
         let output = unanimo(arguments).await;
         assert!(output.status.success(), "{output:?}");
@@ -59,6 +60,29 @@ async fn certificates_roles_and_revocations_are_those_of_grpc() {
         .get(look_up)
         .await
         .has(json!({"outcome": "unused"}));
+
+    // An id is no secret, so the values of a participant go only to the clients that may use it.
+    for (key, vote) in [("yes", Vote::yes("private")), ("no", Vote::refuse("private"))] {
+        set_vote(&wallet, Some(vote));
+        let answer = billing
+            .key(key)
+            .post(TRANSACTIONS, &json!({"branches": {"wallet": 1}}))
+            .await;
+        let by_id = format!(
+            "{TRANSACTIONS}/{}",
+            answer.json()["transaction"].as_str().unwrap()
+        );
+        for (name, may_read) in [
+            ("billing", true),
+            ("shop", true),
+            ("operator", true),
+            ("stock", false),
+        ] {
+            let found = holder(name).get(&by_id).await.json();
+            assert_eq!(found["outcome"], answer.json()["outcome"]);
+            assert_eq!(found.to_string().contains("private"), may_read, "{name}: {found}");
+        }
+    }
 
     let body = json!({"branches": {"wallet": 1, "ledger": 1}});
     for (caller, reason, words) in [

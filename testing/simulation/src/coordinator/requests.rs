@@ -113,6 +113,8 @@ impl World {
                         self.run_bound_transaction(node_index, &binding, &keyed, freshness)?
                     }
                     KeyStep::ReadBarrier => RequestStep::ReadBarrier,
+                    // The initiator's retries stand for the leader's wait.
+                    KeyStep::AwaitRelease(_) => return Err(RefusalReason::Unknown),
                     KeyStep::Bind { starts: true, .. } if !self.has_capacity(node_index) => {
                         return Err(RefusalReason::Overloaded);
                     }
@@ -218,6 +220,7 @@ impl World {
                 &binding.attempt,
                 RequestStep::decided(binding.transaction, decision),
             ),
+            KeyResolution::AwaitDecision => return Err(RefusalReason::Unknown),
             KeyResolution::Adopt(_) => unreachable!("no interactive transaction has a key"),
             KeyResolution::Run => {
                 let request = keyed.request.under(binding.transaction);
