@@ -492,6 +492,10 @@ impl Client {
         Ok(())
     }
 
+    pub(crate) fn has_pinned(&self) -> bool {
+        self.pinned.get().is_some()
+    }
+
     /// The pinned identity for a request with a key. Empty if there is none, or a configured one replaces it.
     pub(crate) fn pinned_identity(&self) -> String {
         let pinned = self.pinned.get().filter(|_| !self.attempts.nodes.has_identity());

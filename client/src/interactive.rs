@@ -4,6 +4,7 @@
 mod calls;
 mod channel;
 mod keyed;
+mod reply_body;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use unanimo_transport::{Clock as _, SystemClock};
 
 pub use calls::Calls;
 pub use channel::{SendError, TransactionChannel, TransactionLayer};
+pub use reply_body::ReplyBody;
 
 use crate::{CallError, Client, CommitError, Doom};
 

@@ -119,7 +119,7 @@ pub use client::{Client, ClientOptions};
 pub use error::{CallError, ClientError, CommitError, SubmitError};
 #[doc(hidden)]
 pub use interactive::Calls;
-pub use interactive::{InteractiveTransaction, SendError, TransactionChannel, TransactionLayer};
+pub use interactive::{InteractiveTransaction, ReplyBody, SendError, TransactionChannel, TransactionLayer};
 pub use messages::Answer;
 pub use outcome::{Committed, Failure, KeyStatus, Outcome, OutputError, Refused};
 pub use transaction::Transaction;

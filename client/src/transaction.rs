@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use unanimo_core::attempt::{self, NextAttempt, Standing};
+use unanimo_core::table::Level;
 use unanimo_core::{EarlierCall, IdempotencyKey, Operation, ParticipantId, TransactionId};
 use unanimo_proto::{ErrorReason, transaction_from_wire, v1, whole_milliseconds};
 
@@ -104,6 +105,33 @@ impl Client {
     }
 }
 
+impl Client {
+    /// Refuses unless every node knows attempts. An earlier node would drop that field of a request, and bind
+    /// the key to a single attempt without results.
+    async fn require_attempts(&self, key: &IdempotencyKey, timeout: Duration) -> Result<(), SubmitError> {
+        // Nodes name their identity from the same level on.
+        if self.has_pinned() {
+            return Ok(());
+        }
+        match self.id_from_cluster(timeout).await {
+            Ok((_, level)) if level >= Level::ANSWERS => Ok(()),
+            Ok(_) => Err(SubmitError::Refused {
+                reason: ErrorReason::BadState,
+                message: format!(
+                    "Client::transaction needs a cluster at level {}: upgrade all nodes, and run `unanimo upgrade finish`",
+                    Level::ANSWERS.0
+                ),
+            }),
+            Err(CallError::Refused { reason, message }) => Err(SubmitError::Refused { reason, message }),
+            Err(CallError::NoAnswer { last_error, .. }) => Err(SubmitError::KeyUnknown {
+                key: key.clone(),
+                waited: timeout,
+                last_error,
+            }),
+        }
+    }
+}
+
 impl Transaction {
     /// Adds a participant's operation of this name, with `arguments` as JSON. A participant has one operation
     /// in a transaction.
@@ -159,6 +187,7 @@ impl Transaction {
         check_request(&request).map_err(refuse_malformed)?;
         let mut retries = KeyRetries::new(&client, timeout);
         let attempts = async {
+            client.require_attempts(&key, timeout).await?;
             loop {
                 let transaction = new_id();
                 request.transaction = transaction.into();
@@ -252,14 +281,14 @@ impl KeyRetries {
             return false;
         };
         let pause = match NextAttempt::after(failure.cause, is_own || self.after.is_some()) {
-            NextAttempt::AtOnce => Duration::ZERO,
-            NextAttempt::AfterBackoff => attempt::jittered(self.pause, new_id()),
+            NextAttempt::AtOnce => None,
+            NextAttempt::AfterBackoff => Some(attempt::jittered(self.pause, new_id())),
             NextAttempt::LeaveToLaterCall => return false,
         };
-        if !attempt::fits(self.remaining().saturating_sub(pause), self.began.elapsed()) {
-            return false;
-        }
-        if !pause.is_zero() {
+        if let Some(pause) = pause {
+            if !attempt::fits(self.remaining().saturating_sub(pause), self.began.elapsed()) {
+                return false;
+            }
             sleep(pause).await;
             self.pause = self.longest_pause.min(self.pause.saturating_mul(2));
         }

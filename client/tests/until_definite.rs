@@ -1233,3 +1233,16 @@ async fn plaintext_is_refused_only_if_no_node_accepts_it() {
     assert_eq!((*reason, message.as_str()), (ErrorReason::Malformed, "TLS only"));
     assert_eq!((strict.requests().len(), other.requests().len()), (2, 2));
 }
+
+#[tokio::test]
+async fn no_attempt_is_sent_to_a_cluster_that_would_take_it_for_the_only_one() {
+    let (coordinator, address) = ScriptedCoordinator::start([Answer::Decide(Decision::Commit)]).await;
+    let client = Client::connect("test".parse().unwrap(), [address]).unwrap();
+    let transaction = client.transaction("k").call("wallet", "debit", 1);
+    let error = transaction.timeout(TIMEOUT).run().await.unwrap_err();
+    assert!(
+        error.is_definite() && error.to_string().contains("upgrade finish"),
+        "{error}"
+    );
+    assert_eq!(coordinator.requests(), []);
+}

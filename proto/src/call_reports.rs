@@ -44,11 +44,13 @@ struct ErrorStatus {
 }
 
 impl ErrorStatus {
-    /// None if the call has succeeded. The error of a streaming method may come too late, in the trailers.
+    /// None if the call has succeeded so far.
     fn of(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         if status.is_client_error() || status.is_server_error() {
             let cause = match status.as_u16() {
                 408 | 429 | 502..=504 => Cause::Busy,
+                // An expired token, or a version of the service that does not understand the call.
+                401 | 405 | 415 => Cause::Failed,
                 400..500 => Cause::Refused,
                 _ => Cause::Failed,
             };
@@ -63,7 +65,9 @@ impl ErrorStatus {
             | Code::DeadlineExceeded
             | Code::Aborted
             | Code::Cancelled => Cause::Busy,
-            Code::Unknown | Code::Internal | Code::DataLoss | Code::Unimplemented => Cause::Failed,
+            Code::Unknown | Code::Internal | Code::DataLoss | Code::Unimplemented | Code::Unauthenticated => {
+                Cause::Failed
+            }
             _ => Cause::Refused,
         };
         let text = format!("gRPC status {code:?}");
@@ -92,6 +96,24 @@ impl CallReports {
     pub fn note_reply(&mut self, call: &CallNumber, status: StatusCode, headers: &HeaderMap) {
         let error = ErrorStatus::of(status, headers);
         self.note_reports(Some(call), report_values(headers), error.as_ref());
+    }
+
+    /// Notes the trailers of a reply, where gRPC has its status once the headers are sent.
+    pub fn note_trailers(&mut self, call: &CallNumber, trailers: &HeaderMap) {
+        let Some(error) = ErrorStatus::of(StatusCode::OK, trailers) else {
+            return;
+        };
+        let reason = Reason::new(error.cause, format!("call {call} ended with {}", error.text));
+        // A report without a number may be about this call.
+        let is_of_call =
+            |report: &BranchReport| report.work.as_ref().is_none_or(|work| work.call.is_within(call));
+        match self.work.iter().any(is_of_call) {
+            true => self.note_doom(Doom::InCall {
+                call: call.clone(),
+                reason,
+            }),
+            false => self.note_setback(reason),
+        }
     }
 
     /// Notes values of `unanimo-branch` that an initiator has collected from its replies. Only the initiator

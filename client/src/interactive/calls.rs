@@ -7,7 +7,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Response};
 use tokio::time::Instant;
 use tonic::Status;
 use unanimo_core::mutants::{self, Mutant};
@@ -19,6 +19,7 @@ use unanimo_proto::{
 use unanimo_trace::{Span, TraceContext};
 use unanimo_transport::never_sent;
 
+use super::ReplyBody;
 use crate::attempts::MAX_TIMEOUT;
 use crate::warnings::Warnings;
 
@@ -246,11 +247,13 @@ pub(super) struct CallGuard {
 }
 
 impl CallGuard {
-    pub(super) fn note_reply(mut self, status: StatusCode, headers: &HeaderMap) {
+    /// Notes the head of a reply, and returns the reply with a body that notes a later failure.
+    pub(super) fn note_reply<B>(mut self, reply: Response<B>) -> Response<ReplyBody<B>> {
         self.has_ended = true;
-        self.note_join_limit(headers);
+        self.note_join_limit(reply.headers());
         self.calls
-            .with_reports(|reports| reports.note_reply(&self.number, status, headers));
+            .with_reports(|reports| reports.note_reply(&self.number, reply.status(), reply.headers()));
+        reply.map(|body| ReplyBody::new(body, Arc::clone(&self.calls), self.number.clone()))
     }
 
     pub(super) fn note_error(mut self, error: &(dyn Error + 'static)) {

@@ -10,7 +10,7 @@ use tonic::Status;
 use tower::{Layer, Service};
 use unanimo_core::ParticipantId;
 
-use super::Calls;
+use super::{Calls, ReplyBody};
 
 /// Why a call within a transaction has no reply. A generated gRPC client turns it into a status.
 #[derive(Debug, Error)]
@@ -56,26 +56,32 @@ impl TransactionLayer {
         url.set_fragment(None);
         let guard = self.calls.begin(self.participant.as_ref(), request.headers_mut());
         let guard = guard.map_err(SendError::NotSent)?;
-        let answered = http.execute(request).await;
-        match &answered {
-            Ok(reply) => {
-                // reqwest has discarded the first reply, and with it the report of whatever that one joined.
-                if *reply.url() != url {
-                    let (from, to) = (url.path(), reply.url().path());
-                    guard.note_defect(format!(
-                        "it was redirected from {from} to {to}; call the final URL"
-                    ));
-                }
-                guard.note_reply(reply.status(), reply.headers());
-            }
+        let reply = match http.execute(request).await {
+            Ok(reply) => reply,
             Err(error) => {
                 if error.is_builder() || error.is_redirect() {
-                    guard.note_defect(unanimo_core::error_chain(error));
+                    guard.note_defect(unanimo_core::error_chain(&error));
                 }
-                guard.note_error(error);
+                guard.note_error(&error);
+                return Err(SendError::Transport(error));
             }
+        };
+        // reqwest has discarded the first reply, and with it the report of whatever that one joined.
+        if *reply.url() != url {
+            let (from, to) = (url.path(), reply.url().path());
+            guard.note_defect(format!(
+                "it was redirected from {from} to {to}; call the final URL"
+            ));
         }
-        answered.map_err(SendError::Transport)
+        // The conversions drop the URL, which only a builder can put into the extensions.
+        let mut with_url = reqwest::ResponseBuilderExt::url(http::Response::builder(), reply.url().clone());
+        let mut reply = guard
+            .note_reply(reply.into())
+            .map(reqwest::Body::wrap::<ReplyBody<reqwest::Body>>);
+        if let Some(extensions) = with_url.extensions_mut() {
+            reply.extensions_mut().extend(std::mem::take(extensions));
+        }
+        Ok(reply.into())
     }
 }
 
@@ -102,7 +108,7 @@ where
     S::Error: std::error::Error + Send + 'static,
     R: Send + 'static,
 {
-    type Response = http::Response<R>;
+    type Response = http::Response<ReplyBody<R>>;
     type Error = SendError<S::Error>;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
@@ -118,12 +124,13 @@ where
         };
         let answered = self.inner.call(request);
         async move {
-            let answered = answered.await;
-            match &answered {
-                Ok(reply) => guard.note_reply(reply.status(), reply.headers()),
-                Err(error) => guard.note_error(error),
+            match answered.await {
+                Ok(reply) => Ok(guard.note_reply(reply)),
+                Err(error) => {
+                    guard.note_error(&error);
+                    Err(SendError::Transport(error))
+                }
             }
-            answered.map_err(SendError::Transport)
         }
         .boxed()
     }

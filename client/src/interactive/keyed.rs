@@ -343,6 +343,10 @@ fn conclude(answer: Result<Vote, BoxError>, reports: &CallReports, calls_in_flig
     let refusal = match answer {
         Ok(Vote::No { reason }) if reason.cause() != Cause::Refused => return reason.into(),
         Ok(Vote::No { reason }) => Ok(reason),
+        Ok(Vote::ReadOnly) => Err(
+            "the function returned Vote::ReadOnly, which is for participants; return Vote::Yes to commit"
+                .to_owned(),
+        ),
         Ok(vote) if can_commit => return vote,
         Ok(_) => Err(doom.map_or("no participant has joined".to_owned(), Doom::to_string)),
         Err(error) => Err(format!("the function failed: {}", error_chain(&*error))),

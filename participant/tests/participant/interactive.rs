@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt as _;
 use tonic::Status;
 use tower::{Layer, Service, ServiceExt as _, service_fn};
 use unanimo_client::{
@@ -59,7 +60,9 @@ pub(crate) async fn call(
 ) -> Response<String> {
     let mut channel = layer.layer(service(participant));
     let ready = channel.ready().await.unwrap();
-    ready.call(Request::new(operations)).await.unwrap()
+    let (head, body) = ready.call(Request::new(operations)).await.unwrap().into_parts();
+    let text = String::from_utf8(body.collect().await.unwrap().to_bytes().into());
+    Response::from_parts(head, text.unwrap())
 }
 
 /// The status that a generated gRPC client returns for a call that the channel does not send.
@@ -519,7 +522,7 @@ async fn a_service_that_gets_a_copy_of_the_headers_does_not_join() {
     });
     let channel = tx.channel(JoinLayer::new(&participant).layer(forwarding));
     let response = channel.oneshot(Request::new("yes")).await.unwrap();
-    assert_eq!(response.body(), "no transaction");
+    assert_eq!(response.collect().await.unwrap().to_bytes(), "no transaction");
     assert_eq!(world.recorder.holds(), [tx.transaction()]);
     assert_eq!(other_world.recorder.calls(), []);
 }

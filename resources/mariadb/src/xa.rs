@@ -125,7 +125,7 @@ impl Xa {
     ///     let enlistment = Enlistment::of(&request)?.clone();
     ///     let traveller = request.into_inner();
     ///     let seat = xa.join(&enlistment, async move |mut sql: Sql| {
-    ///         let free = "select seat from seats where traveller is null limit 1 for update skip locked";
+    ///         let free = "select seat from seats where traveller is null limit 1 for update";
     ///         let seat: u32 = sql.query_first(free).await?.ok_or(Reason::from("the train is full"))?;
     ///         sql.exec_drop("update seats set traveller = ? where seat = ?", (traveller, seat)).await?;
     ///         Ok(seat)

@@ -13,8 +13,8 @@ use unanimo_proto::v1::participant_client::ParticipantClient;
 
 use super::promise_rules::{new_transaction, request_vote};
 use crate::answering::{
-    BoxError, KEPT_LOCKS, PREPARES_WITHOUT_FOLDER, RAISE, Sql, connect, connect_reserving, execute,
-    start_own_server,
+    BoxError, KEPT_LOCKS, PREPARES_WITHOUT_FOLDER, RAISE, STRAY_END_OF_RESERVE, Sql, connect,
+    connect_reserving, execute, start_own_server,
 };
 use crate::dialect::{Options, RowLock};
 use crate::suite::cluster::{Process, Shop};
@@ -38,7 +38,7 @@ pub(crate) struct Work {
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
-enum Answer {
+pub(crate) enum Answer {
     Yes,
     /// A result of the largest size, which differs in each run.
     Unique,
@@ -78,7 +78,7 @@ fn work(statement: &str, answer: Answer) -> Work {
     Work { statement, answer }
 }
 
-fn named(statement: &str, answer: Answer) -> Bytes {
+pub(crate) fn named(statement: &str, answer: Answer) -> Bytes {
     Operation::named("work", work(statement, answer))
         .unwrap()
         .to_shared()
@@ -253,7 +253,7 @@ async fn a_caller_gets_results_refusals_and_failures() {
     }
 }
 
-async fn check_causes(manager: &impl ResourceManager) {
+async fn check_causes(manager: &impl ResourceManager, stray_end: Cause) {
     let json = |text: &str| Bytes::from(text.to_owned());
     let deep = format!(
         r#"{{"work": {{"statement": {}1{}}}}}"#,
@@ -284,8 +284,13 @@ async fn check_causes(manager: &impl ResourceManager) {
         (TAKE_LAMP, Answer::Error, Cause::Failed),
         ("select missing from stock", Answer::Yes, Cause::Failed),
         ("select item from stock, sold", Answer::Yes, Cause::Failed),
-        ("commit", Answer::Yes, Cause::Failed),
-        ("rollback", Answer::Unique, Cause::Failed),
+        (
+            "insert into stock values ('desk', null)",
+            Answer::Yes,
+            Cause::Failed,
+        ),
+        ("commit", Answer::Yes, stray_end),
+        ("rollback", Answer::Unique, stray_end),
     ];
     for (number, operation) in (1..).zip(not_understood) {
         let reason = no(manager, number, json(&operation)).await;
@@ -307,10 +312,10 @@ async fn each_no_has_its_cause() {
     assert_eq!(unnamed.cause(), Cause::NotUnderstood, "{unnamed}");
     let manager = preparing(world.options()).await;
     manager.prepared().await.unwrap();
-    check_causes(&manager).await;
+    check_causes(&manager, Cause::Failed).await;
     let manager = connect_reserving(world.options()).await;
     manager.prepared().await.unwrap();
-    check_causes(&manager).await;
+    check_causes(&manager, STRAY_END_OF_RESERVE).await;
     assert_eq!(world.lamps().await, (20, 0));
 }
 

@@ -123,9 +123,11 @@ impl Failure {
             Self::No { reason, .. } => Ok(reason),
             Self::Lost(text) => Ok(Reason::failed(text)),
             Self::Fenced => Ok(Reason::busy(UNREGISTERED)),
-            Self::Ended | Self::UnknownBranch => Ok(Reason::failed(format!(
-                "{ENDED}; its committed changes are not rolled back"
-            ))),
+            // Final for the key although it is a defect, because each further attempt would commit again.
+            Self::Ended | Self::UnknownBranch => Ok(Reason::new(
+                Cause::Refused,
+                format!("{ENDED}; its committed changes are not rolled back"),
+            )),
             Self::Leaked => Ok(Reason::failed(LEAKED)),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }
@@ -187,8 +189,8 @@ fn classify(cause: &(dyn Error + 'static)) -> Option<ErrorClass> {
             // MySQL is in offline mode, its replication has failed a commit, or it has closed the idle
             // connection.
             3032 | 3100 | 4031 => ErrorClass::Unavailable,
-            // An ambiguous column has the `SQLSTATE` of a violated constraint.
-            1052 => ErrorClass::Failed,
+            // An ambiguous column, and a null in a required one, have the `SQLSTATE` of a violated constraint.
+            1052 | 1048 => ErrorClass::Failed,
             // The check option of a view, and MySQL's check constraints, lack it.
             1369 | 3819 => ErrorClass::Violation,
             _ if error.state.starts_with("23") => ErrorClass::Violation,

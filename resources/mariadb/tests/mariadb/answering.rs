@@ -12,6 +12,8 @@ use crate::support::{connect_with_retry, start_server};
 pub(crate) const PREPARES_WITHOUT_FOLDER: bool = false;
 /// MariaDB releases shared locks at `XA PREPARE`, except at the serializable level.
 pub(crate) const KEPT_LOCKS: [&str; 1] = ["for update"];
+/// The server has committed, so another attempt would take effect twice.
+pub(crate) const STRAY_END_OF_RESERVE: unanimo_core::Cause = unanimo_core::Cause::Refused;
 pub(crate) const RAISE: &str = "signal sqlstate '45000' set message_text = 'sold out'";
 
 /// A server of the test's own, and its URL.

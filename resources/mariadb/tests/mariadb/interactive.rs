@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use tonic::Status;
 use tower::{Layer as _, Service as _, ServiceExt as _, service_fn};
 use unanimo_client::Decision;
@@ -53,8 +54,8 @@ async fn methods_of_one_transaction_see_each_others_changes() {
         let method = method.ready().await.unwrap();
         method.call(Request::new(traveller.to_owned())).await.unwrap()
     };
-    assert_eq!(call("a").await.body(), "1");
-    assert_eq!(call("b").await.body(), "2");
+    assert_eq!(call("a").await.collect().await.unwrap().to_bytes(), "1");
+    assert_eq!(call("b").await.collect().await.unwrap().to_bytes(), "2");
     let taken = "select count(traveller) from seats";
     assert_eq!(world.rows::<i64>(taken).await, [0]);
     assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
@@ -69,7 +70,7 @@ async fn methods_of_one_transaction_see_each_others_changes() {
         let method = method.ready().await.unwrap();
         method.call(Request::new("c".to_owned())).await.unwrap()
     };
-    assert_eq!(call().await.body(), "3");
+    assert_eq!(call().await.collect().await.unwrap().to_bytes(), "3");
     let refused = Status::from_header_map(call().await.headers()).unwrap();
     assert!(refused.message().contains("the train is full"), "{refused}");
     assert_eq!(world.rows::<i64>(taken).await, [2]);

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use tower::{Layer as _, ServiceExt as _, service_fn};
 use unanimo_client::Operation;
 use unanimo_mariadb::mysql_async::Pool;
@@ -123,7 +124,7 @@ async fn with_several_processes_without_folders() {
 async fn insert_in_transaction(
     manager: Xa,
     request: Request<String>,
-) -> Result<Response<Option<String>>, Infallible> {
+) -> Result<Response<String>, Infallible> {
     let (parts, number) = request.into_parts();
     let mut request = tonic::Request::new(());
     *request.extensions_mut() = parts.extensions;
@@ -132,7 +133,13 @@ async fn insert_in_transaction(
     let inserted = manager.join(&enlistment, async move |mut sql: Sql| {
         insert(&mut sql, number).await
     });
-    Ok(Response::new(inserted.await.err().map(|error| error.to_string())))
+    Ok(Response::new(
+        inserted
+            .await
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default(),
+    ))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,11 +158,12 @@ async fn with_interactive_transactions() {
                 .layer()
                 .layer(method.clone())
                 .oneshot(Request::new(number.to_string()));
-            match called.await.unwrap().into_body() {
-                // A login times out during a stall.
-                Some(error) => assert!(error.contains("busy:"), "{error}"),
-                None => return transaction.commit_for_answer(TIMEOUT).await.unwrap(),
+            let error = called.await.unwrap().collect().await.unwrap().to_bytes();
+            if error.is_empty() {
+                return transaction.commit_for_answer(TIMEOUT).await.unwrap();
             }
+            // A login times out during a stall.
+            assert!(String::from_utf8_lossy(&error).contains("busy:"), "{error:?}");
         }
         panic!("the member stays busy")
     };

@@ -42,6 +42,12 @@ impl Failure {
                 Self::No(match classify(&code) {
                     ErrorClass::Unavailable if has_wrong_parameters::<D>(&*error) => Reason::failed(text),
                     ErrorClass::Unavailable => return Self::Unavailable(error),
+                    // A missing partition has the code of a check constraint.
+                    ErrorClass::Violation
+                        if is_raised_by::<D>(&*error, "ExecFindPartition", &SqlState::CHECK_VIOLATION) =>
+                    {
+                        Reason::failed(text)
+                    }
                     ErrorClass::Violation => Reason::new(unanimo_core::Cause::Refused, text),
                     ErrorClass::Raised => text.into(),
                     ErrorClass::Failed if !is_stale::<D>(&*error) && !has_no_slots::<D>(&*error) => {
@@ -107,6 +113,8 @@ fn classify(code: &str) -> ErrorClass {
         // standby.
         "25006" => ErrorClass::Unavailable,
         code if code.starts_with("57P") || code.starts_with("08") => ErrorClass::Unavailable,
+        // A null in a required column, as after a migration that the code does not know yet.
+        "23502" => ErrorClass::Failed,
         // Constraints, and the check option of a view.
         code if code.starts_with("23") || code.starts_with("44") => ErrorClass::Violation,
         "P0001" => ErrorClass::Raised,

@@ -8,11 +8,12 @@ pub(crate) use unanimo_postgres::{BoxError, Sql};
 use unanimo_postgres::{Postgres, PostgresOptions, Reservation, Reservations, Vote};
 
 pub(crate) use crate::driver::execute;
-use crate::per_database::answers::Named;
-use crate::support::{Plan, World, journal_of, take_seat, transaction};
+use crate::per_database::answers::{Answer, Named, named};
+use crate::support::{Plan, World, journal_of, no, take_seat, transaction};
 
 pub(crate) const PREPARES_WITHOUT_FOLDER: bool = true;
 pub(crate) const KEPT_LOCKS: [&str; 2] = ["for update", "for share"];
+pub(crate) const STRAY_END_OF_RESERVE: unanimo_core::Cause = unanimo_core::Cause::Failed;
 pub(crate) const RAISE: &str = "do $$ begin raise exception 'sold out'; end $$";
 
 /// A server of the test's own, and its URL.
@@ -91,4 +92,17 @@ async fn the_late_record_of_lost_work_does_not_replace_that_of_a_promise() {
     ];
     let plan = Plan::new([&["insert into seats values (1, 'a')"], &[], &[]]);
     check_late_record(&world, processes, &plan.bytes()).await;
+}
+
+#[tokio::test]
+async fn a_missing_partition_is_a_failure_although_it_has_the_code_of_a_constraint() {
+    let world = World::with_stock("partition").await;
+    world
+        .run("create table by_month (month int) partition by list (month)")
+        .await;
+    let manager = connect_reserving(world.options()).await;
+    manager.prepared().await.unwrap();
+    let reason = no(&manager, 1, named("insert into by_month values (1)", Answer::Yes)).await;
+    assert_eq!(reason.cause(), unanimo_core::Cause::Failed, "{reason}");
+    assert!(reason.contains("23514"), "{reason}");
 }

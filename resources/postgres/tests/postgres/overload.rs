@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use http::{Request, Response};
+use http_body_util::BodyExt as _;
 use tokio::time::Instant;
 use tonic::Status;
 use tower::{Layer as _, ServiceExt as _, service_fn};
@@ -85,11 +86,8 @@ async fn an_exhausted_pool_refuses_a_join_before_its_deadline() {
     until_busy(async || match client.begin(SHORT_TIMEOUT).await {
         Ok(transaction) => {
             let method = transaction.layer().layer(method.clone());
-            method
-                .oneshot(Request::new(String::new()))
-                .await
-                .unwrap()
-                .into_body()
+            let reply = method.oneshot(Request::new(String::new())).await.unwrap();
+            String::from_utf8(reply.collect().await.unwrap().to_bytes().into()).unwrap()
         }
         Err(error) => error.to_string(),
     })

@@ -2,16 +2,19 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use axum::body::Body;
 use axum::extract::State;
+use axum::http::{HeaderMap, Request, Response};
 use axum::{Router, routing::post};
-use tower::BoxError;
+use http_body_util::BodyExt as _;
+use tower::{BoxError, ServiceExt as _};
 use unanimo_client::{Client, InteractiveTransaction, KeyStatus, Outcome, SubmitError, Vote};
 use unanimo_harness::{wait_until, within_patience};
 
 use crate::proxy::{Fault, behind_proxy};
-use crate::service::Step::{Call, Ignore, Reply};
+use crate::service::Step::{BreakOff, Call, Ignore, Reply};
 use crate::service::Via::{Grpc, Hyper, Reqwest};
-use crate::service::{ALL_CLIENTS, Service, join, reqwest_client, serve};
+use crate::service::{ALL_CLIENTS, Service, hyper_client, join, reqwest_client, serve};
 use crate::world::{TIMEOUT, World};
 
 /// Runs `function` with the number of its run, from 1. Returns the outcome and the number of runs.
@@ -140,6 +143,74 @@ async fn a_refusal_after_an_accident_is_not_final() {
         assert_eq!(summary(&outcome), "committed 2", "{index}");
         assert_eq!(world.take_committed().await, ["a 1"]);
     }
+}
+
+#[tokio::test]
+async fn a_reply_that_breaks_off_after_its_head_is_an_accident() {
+    let world = World::new();
+    let a = world.participant("a").await;
+    for via in [Hyper, Reqwest] {
+        let (outcome, runs) = interact(&world.client, &format!("{via:?}"), async |transaction, run| {
+            let plan = [join("1")].into_iter().chain((run == 1).then_some(BreakOff));
+            Ok(
+                match a.call(via, Vec::from_iter(plan)).make(transaction.layer()).await {
+                    Ok(()) => Vote::yes(run),
+                    Err(_) => Vote::refuse("no answer"),
+                },
+            )
+        })
+        .await;
+        assert_eq!(
+            (summary(&outcome), runs),
+            ("committed 2".to_owned(), 2),
+            "{via:?}"
+        );
+        assert_eq!(world.take_committed().await, ["a 1"]);
+    }
+}
+
+#[tokio::test]
+async fn an_ignored_error_in_the_trailers_commits_nothing() {
+    let world = World::new();
+    let a = world.participant("a").await;
+    let fail_late = |reply: Response<_>| {
+        let trailers = HeaderMap::from_iter([(tonic::Status::GRPC_STATUS, 13.into())]);
+        reply.map(|body| Body::new(body).with_trailers(std::future::ready(Some(Ok(trailers)))))
+    };
+    let (outcome, _) = interact(&world.client, "k", async |transaction, _| {
+        let request = Request::post(&a.http).header("content-type", "application/json");
+        let request = request.body(Body::from(serde_json::to_string(&[join("1")])?))?;
+        let channel = transaction.channel(hyper_client().map_response(fail_late));
+        channel.oneshot(request).await?.into_body().collect().await?;
+        Ok(Vote::yes(1))
+    })
+    .await;
+    assert_eq!(summary(&outcome), "failed failed");
+    assert_eq!(world.take_committed().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn neither_a_call_that_was_not_understood_nor_a_read_only_vote_is_an_answer() {
+    let world = World::new();
+    let a = world.participant("a").await;
+    for status in [401, 405, 415] {
+        let (outcome, _) = interact(&world.client, "k", async |transaction, _| {
+            let reply = transaction
+                .send(a.call(Reqwest, [Reply(status)]).request())
+                .await?;
+            assert_eq!(reply.url().as_str(), a.http);
+            Ok(Vote::refuse(reply.status().as_u16()))
+        })
+        .await;
+        assert_eq!(summary(&outcome), "failed failed", "{status}");
+    }
+    let (outcome, _) = interact(&world.client, "k", async |transaction, _| {
+        a.call(Hyper, [join("1")]).make(transaction.layer()).await?;
+        Ok(Vote::ReadOnly)
+    })
+    .await;
+    assert!(matches!(outcome, Outcome::Failed(_)), "{outcome}");
+    assert_eq!(world.take_committed().await, [""; 0]);
 }
 
 #[tokio::test]

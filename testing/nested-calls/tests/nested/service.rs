@@ -7,6 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router, routing::post};
+use futures::FutureExt as _;
 use futures::stream::BoxStream;
 use hyper_util::{client::legacy, rt::TokioExecutor};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,8 @@ pub(crate) enum Step {
     Abandon,
     /// Replies with this HTTP status, or with the gRPC status `Internal`.
     Reply(u16),
+    /// Over HTTP, sends the head of the reply, and then closes the connection.
+    BreakOff,
 }
 
 pub(crate) fn join(operation: &str) -> Step {
@@ -177,6 +180,7 @@ async fn carry_out(enlistment: &Enlistment, plan: Vec<Step>) -> Result<StatusCod
                     Request::new(()),
                 ));
             }
+            Step::BreakOff => {}
             Step::Reply(status) => return Ok(status.try_into().unwrap()),
         }
     }
@@ -184,7 +188,13 @@ async fn carry_out(enlistment: &Enlistment, plan: Vec<Step>) -> Result<StatusCod
 }
 
 async fn answer_http(enlistment: Enlistment, Json(plan): Json<Vec<Step>>) -> Result<Response, JoinError> {
+    let breaks_off = matches!(plan.last(), Some(Step::BreakOff));
     let status = carry_out(&enlistment, plan).await?;
+    if breaks_off {
+        // The server flushes the head while the body is pending.
+        let error = tokio::task::yield_now().map(|()| Err::<String, _>("broken off"));
+        return Ok(Body::from_stream(error.into_stream()).into_response());
+    }
     Ok((status, [("location", "/elsewhere")]).into_response())
 }
 
