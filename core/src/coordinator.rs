@@ -72,8 +72,8 @@ pub use audit::{AuditClock, FailureQuota};
 use cluster_time::check_age;
 pub use cluster_time::{ClusterClock, WallClocks};
 pub use commit::{
-    AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit, outcome,
-    recorded_answer,
+    AbortStep, AbortVotingStep, CommitRequest, CommitStep, OutcomeStep, abort, abort_voting, commit,
+    late_members, outcome, recorded_answer,
 };
 pub use idempotency_key::{
     ClientKey, KeyQueryStep, KeyResolution, KeyStep, KeyedRequest, bind_key, query_key, resolve_key,

@@ -199,6 +199,27 @@ pub fn abort<N: Node>(
     }))
 }
 
+/// Those of `named` to which the recorded abort of a transaction is not delivered, because its record does not
+/// have them. An initiator that has lost a reply learns only later who else has joined. They have promised
+/// nothing, so telling them only releases their work before its deadline, and needs no record.
+pub fn late_members<N: Node>(
+    node: &N,
+    transaction: TransactionId,
+    named: &Members,
+) -> Result<Members, N::Error> {
+    let record = node.table().record(transaction)?;
+    let Some(record) = record.filter(|record| !record.decision.is_commit()) else {
+        return Ok(Members::new());
+    };
+    let mut late = Vec::new();
+    for member in named.iter().filter(|member| !record.members.contains(member)) {
+        if node.table().is_registered(member)? {
+            late.push(member.clone());
+        }
+    }
+    Ok(late.into_iter().collect())
+}
+
 /// The next step of a node for a query of the outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutcomeStep {

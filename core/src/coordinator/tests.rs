@@ -157,6 +157,20 @@ fn an_abort_of_an_inactive_transaction_is_recorded_for_every_request() {
 }
 
 #[test]
+fn a_recorded_abort_is_owed_to_registered_participants_that_its_record_lacks() {
+    let members = |names: &[&str]| -> Members { names.iter().map(|name| name.parse().unwrap()).collect() };
+    let mut node = TestNode::with_members(&members(&["a", "b"]));
+    let late = |node: &TestNode| late_members(node, id(5), &members(&["a", "b", "unknown"]));
+    assert_eq!(late(&node), Ok(Members::new()));
+    let Ok(AbortStep::Decide(proposal)) = abort(&node, id(5), &members(&["a"]), NOW, Freshness::Applied)
+    else {
+        panic!("the abort is not proposed")
+    };
+    node.table.apply(&Command::Decide(proposal));
+    assert_eq!(late(&node), Ok(members(&["b"])));
+}
+
+#[test]
 fn an_operator_aborts_only_active_transactions() {
     let mut node = TestNode::default();
     let abort = |node: &TestNode, freshness| abort_voting(node, id(5), freshness);

@@ -3,17 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
 use unanimo_core::coordinator::{
     self, AbortStep, AnswerWhen, CommitRequest, CommitStep, Freshness, OutcomeStep,
 };
 use unanimo_core::table::Proposal;
-use unanimo_core::{Decision, Members, PromiseReports, Receipts, Request, TransactionId, TransactionInput};
+use unanimo_core::{
+    Decision, Members, PromiseReports, Receipts, Request, RequestHash, TransactionId, TransactionInput,
+};
+use unanimo_trace::Span;
 
+use crate::driver::participant_calls::{FanOut, MemberCall, Messages};
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::TaskRequest;
 use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError};
+
+/// How long a repeated abort waits for participants that it names for the first time.
+const LATE_ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The initiator's choices of how long a transaction and its answer may take.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +67,13 @@ impl Driver {
             let term = shared.leader.term()?;
             let now = shared.time.wall_clock();
             match coordinator::abort(&**shared, transaction, &members, now, freshness)? {
-                AbortStep::Answer(decision) => return Ok(decision),
+                AbortStep::Answer(decision) => {
+                    let late = coordinator::late_members(&**shared, transaction, &members)?;
+                    if !late.is_empty() {
+                        Box::pin(self.deliver_once(transaction, &decision, late, term)).await;
+                    }
+                    return Ok(decision);
+                }
                 AbortStep::ReadBarrier => freshness = shared.confirm_leadership().await?,
                 AbortStep::AbortActive => {
                     if let Some(decision) = self.abort_active(transaction).await {
@@ -68,6 +82,37 @@ impl Driver {
                 }
                 AbortStep::Decide(proposal) => return self.decide_abort(proposal, term).await,
             }
+        }
+    }
+
+    /// Sends a recorded abort to participants that its record lacks. One that misses it releases its work at
+    /// the deadline.
+    async fn deliver_once(
+        &self,
+        transaction: TransactionId,
+        decision: &Decision,
+        members: Members,
+        term: u64,
+    ) {
+        let deadline = Instant::now() + LATE_ABORT_TIMEOUT;
+        let messages = Messages {
+            transaction,
+            members: members.clone(),
+            request_hash: RequestHash::NONE,
+            deadline,
+            epoch: term,
+            watermark: None,
+            answer_when: AnswerWhen::Decided,
+            span: Span::current(),
+        };
+        let mut calls = FanOut::new(&self.shared.participants, messages);
+        calls.begin();
+        for member in members {
+            let decision = decision.clone();
+            calls.call(member, MemberCall::Deliver { decision });
+        }
+        while !calls.is_done() && timeout_at(deadline, calls.ready()).await.is_ok() {
+            calls.take();
         }
     }
 
