@@ -292,6 +292,29 @@ impl CallReports {
         self.setback.as_ref()
     }
 
+    /// Why the transaction aborts, and the participant whose operation did not join, if that is the reason.
+    /// `own_refusal` is the initiator's. None if nothing has failed.
+    ///
+    /// Only a reason with the cause `Refused` is an answer for a key. An accident comes first, because a
+    /// refusal may be its consequence. A status such as 404 is no answer unless the initiator makes it one.
+    pub fn blame(&self, own_refusal: Option<Reason>) -> Option<(Option<ParticipantId>, Reason)> {
+        if let Some(setback) = &self.setback {
+            return Some((None, setback.clone()));
+        }
+        let is_accident = self
+            .doom
+            .as_ref()
+            .is_some_and(|doom| doom.cause() != Cause::Refused);
+        if let Some(refusal) = own_refusal.filter(|_| !is_accident) {
+            return Some((None, refusal));
+        }
+        Some(match self.doom.as_ref()? {
+            Doom::Refused { participant, reason } => (Some(participant.clone()), reason.clone()),
+            doom if is_accident => (None, Reason::new(doom.cause(), doom.to_string())),
+            doom => (None, Reason::failed(doom.to_string())),
+        })
+    }
+
     /// Whether this is a report of work in the transaction that no noted reply had.
     pub fn lacks(&self, report: &BranchReport) -> bool {
         let is_ours = (&report.cluster, report.transaction) == (&self.cluster, self.transaction);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tower::BoxError;
 use unanimo_core::attempt::{self, Standing};
 use unanimo_core::{Cause, EarlierCall, IdempotencyKey, Members, Reason, TransactionId, Vote, error_chain};
-use unanimo_proto::{CallReports, Doom, initiator_vote_to_wire, members_to_wire, v1};
+use unanimo_proto::{CallReports, initiator_vote_to_wire, members_to_wire, v1};
 use unanimo_transport::check_size;
 
 use super::{ABORT_TIMEOUT, InteractiveTransaction};
@@ -338,29 +338,26 @@ impl KeyedCall {
 
 /// The vote of an attempt, from the answer of its function and the replies to its calls.
 fn conclude(answer: Result<Vote, BoxError>, reports: &CallReports, calls_in_flight: usize) -> Vote {
-    let doom = reports.doom();
-    let can_commit = doom.is_none() && calls_in_flight == 0 && !reports.members().is_empty();
-    let refusal = match answer {
+    let (own_refusal, defect) = match answer {
         Ok(Vote::No { reason }) if reason.cause() != Cause::Refused => return reason.into(),
-        Ok(Vote::No { reason }) => Ok(reason),
-        Ok(Vote::ReadOnly) => Err(
-            "the function returned Vote::ReadOnly, which is for participants; return Vote::Yes to commit"
-                .to_owned(),
+        Ok(Vote::No { reason }) => (Some(reason), None),
+        Ok(_) if reports.doom().is_some() || calls_in_flight > 0 => (None, None),
+        Ok(_) if reports.members().is_empty() => (None, Some("no participant has joined".to_owned())),
+        Ok(Vote::ReadOnly) => (
+            None,
+            Some("only a participant votes ReadOnly; return Vote::Yes to commit".to_owned()),
         ),
-        Ok(vote) if can_commit => return vote,
-        Ok(_) => Err(doom.map_or("no participant has joined".to_owned(), Doom::to_string)),
-        Err(error) => Err(format!("the function failed: {}", error_chain(&*error))),
+        Ok(vote) => return vote,
+        Err(error) => (
+            None,
+            Some(format!("the function failed: {}", error_chain(&*error))),
+        ),
     };
-    let reason = match (reports.setback(), doom) {
-        (Some(setback), _) => setback.clone(),
-        (None, Some(doom)) if doom.cause() != Cause::Refused => Reason::new(doom.cause(), doom.to_string()),
-        _ if calls_in_flight > 0 => Reason::failed(format!(
-            "the function returned with {calls_in_flight} calls in flight; await their replies"
-        )),
-        (None, Some(Doom::Refused { participant, reason })) => {
-            refusal.unwrap_or_else(|_| reason.with_text(format!("{participant}: {reason}")))
-        }
-        (None, _) => refusal.unwrap_or_else(Reason::failed),
+    let in_flight = || format!("the function returned with {calls_in_flight} calls in flight; await them");
+    let reason = match reports.blame(own_refusal) {
+        Some((Some(participant), reason)) => reason.with_text(format!("{participant}: {reason}")),
+        Some((None, reason)) => reason,
+        None => Reason::failed(defect.unwrap_or_else(in_flight)),
     };
     reason.into()
 }

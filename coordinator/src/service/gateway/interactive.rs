@@ -8,7 +8,7 @@
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use unanimo_core::{CallNumber, Cause, IdempotencyKey, Output, ParticipantId, Reason, TransactionId};
+use unanimo_core::{CallNumber, Cause, IdempotencyKey, Output, Reason, TransactionId};
 use unanimo_proto::v1::coordinator_server::Coordinator as _;
 use unanimo_proto::{BRANCH_KEY, CallReports, Context, Doom, members_to_wire, receipts_to_wire, v1};
 
@@ -231,15 +231,7 @@ impl<'a> Ending<'a> {
     /// Aborts. A refusal, the initiator's or a service's, becomes the key's answer, unless it may be the mere
     /// consequence of an accident.
     async fn abort(&self, own_refusal: Option<Reason>) -> Result<Answer, Problem> {
-        let doom = self.reports.doom().map(blame);
-        let accident = doom
-            .clone()
-            .filter(|(_, reason)| reason.cause() != Cause::Refused);
-        let setback = self.reports.setback().map(|reason| (None, reason.clone()));
-        let blamed = accident
-            .or(setback)
-            .or(own_refusal.map(|reason| (None, reason)))
-            .or(doom);
+        let blamed = self.reports.blame(own_refusal);
         if let (Some(key), Some((_, reason))) = (&self.key, &blamed)
             && reason.cause() == Cause::Refused
         {
@@ -273,14 +265,6 @@ impl<'a> Ending<'a> {
             ..Default::default()
         });
         Answer::decided(call.reply(call.node.service.abort(request)).await?)
-    }
-}
-
-/// The participant whose operation did not join, if that is the doom, and the reason.
-fn blame(doom: &Doom) -> (Option<ParticipantId>, Reason) {
-    match doom {
-        Doom::Refused { participant, reason } => (Some(participant.clone()), reason.clone()),
-        _ => (None, Reason::new(doom.cause(), doom.to_string())),
     }
 }
 
