@@ -62,7 +62,6 @@ mod phase;
 mod queries;
 
 use bytes::Bytes;
-use smallvec::smallvec;
 
 pub use messages::{
     BranchEffect, BranchEffects, BranchInput, JoinAnswer, JoinRequest, PrepareRequest, Resolution,
@@ -234,11 +233,11 @@ fn no(reason: impl Into<Reason>) -> Vote {
 }
 
 fn ignore(phase: Phase, why: IgnoreReason) -> Transition {
-    (phase, smallvec![BranchEffect::Ignored(why)])
+    (phase, BranchEffects::from([BranchEffect::Ignored(why)]))
 }
 
 fn refuse(phase: Phase, violation: Violation) -> Transition {
-    (phase, smallvec![BranchEffect::Refuse(violation)])
+    (phase, BranchEffects::from([BranchEffect::Refuse(violation)]))
 }
 
 /// Ends the branch with a tombstone. The effects `then` follow without waiting for the tombstone to be
@@ -249,7 +248,7 @@ fn finish_aborted(transaction: TransactionId, reason: impl Into<Reason>, then: B
         transaction,
         reason: reason.clone(),
     };
-    let mut effects = smallvec![BranchEffect::RecordUnforced(record)];
+    let mut effects = BranchEffects::from([BranchEffect::RecordUnforced(record)]);
     effects.extend(then);
     (Phase::Finished(Finish::Aborted { reason }), effects)
 }
@@ -263,17 +262,24 @@ fn release_locks(redo: Bytes, reason: impl Into<Reason>, mut then: BranchEffects
 
 fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, now: Timestamp) -> Transition {
     // Another request under the same id is refused, and the first one is unaffected (R12).
-    let other_request = |phase| (phase, smallvec![BranchEffect::Answer(no(OTHER_REQUEST))]);
+    let other_request = |phase| {
+        (
+            phase,
+            BranchEffects::from([BranchEffect::Answer(no(OTHER_REQUEST))]),
+        )
+    };
     let same = |hash: &RequestHash| *hash == request.request_hash;
-    let answer = |phase, vote| (phase, smallvec![BranchEffect::Answer(vote)]);
+    let answer = |phase, vote| (phase, BranchEffects::from([BranchEffect::Answer(vote)]));
     match phase {
-        Phase::Unknown if now >= request.deadline => {
-            finish_aborted(transaction, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))])
-        }
+        Phase::Unknown if now >= request.deadline => finish_aborted(
+            transaction,
+            TOO_LATE,
+            BranchEffects::from([BranchEffect::Vote(no(TOO_LATE))]),
+        ),
         Phase::Unknown => match request.operation.clone() {
             Some(operation) => (
                 Phase::Preparing(request),
-                smallvec![BranchEffect::Prepare(operation)],
+                BranchEffects::from([BranchEffect::Prepare(operation)]),
             ),
             // A Prepare without an operation reaches an unknown branch if a new leader requests the vote
             // again, or if a crash has lost joined work. The tombstone keeps a delayed original Prepare from
@@ -281,7 +287,7 @@ fn prepare(transaction: TransactionId, phase: Phase, request: PrepareRequest, no
             None => finish_aborted(
                 transaction,
                 NEVER_SAW,
-                smallvec![BranchEffect::Vote(no(NEVER_SAW))],
+                BranchEffects::from([BranchEffect::Vote(no(NEVER_SAW))]),
             ),
         },
         // A Prepare is for a request other than the joined work if it has an operation, or if its hash is not
@@ -345,7 +351,7 @@ fn promise(transaction: TransactionId, prepared: Prepared) -> Transition {
         recorded.result = None;
     }
     let record = BranchEffect::Record(Record::Prepared(transaction, recorded));
-    (Phase::Promising(prepared), smallvec![record])
+    (Phase::Promising(prepared), BranchEffects::from([record]))
 }
 
 /// The vote if the shared journal already has a promise or commit under this id: `yes` only if that record is
@@ -379,11 +385,19 @@ fn handle_resolution(
             if now >= request.deadline {
                 // No Yes was sent, so the branch may still abort, which is cheaper than keeping the locks
                 // until the decision.
-                return release_locks(redo, TOO_LATE, smallvec![BranchEffect::Vote(no(TOO_LATE))]);
+                return release_locks(
+                    redo,
+                    TOO_LATE,
+                    BranchEffects::from([BranchEffect::Vote(no(TOO_LATE))]),
+                );
             }
             match Output::check_size(result.as_ref().map_or(0, |result| result.as_bytes().len())) {
                 Ok(()) => promise(transaction, request.into_promise(redo, result, now)),
-                Err(reason) => release_locks(redo, reason.clone(), smallvec![BranchEffect::Vote(no(reason))]),
+                Err(reason) => release_locks(
+                    redo,
+                    reason.clone(),
+                    BranchEffects::from([BranchEffect::Vote(no(reason))]),
+                ),
             }
         }
         (Phase::Preparing(request), Resolution::ReadOnly) => {
@@ -392,29 +406,32 @@ fn handle_resolution(
             };
             (
                 Phase::Finished(finish),
-                smallvec![BranchEffect::Vote(Vote::ReadOnly)],
+                BranchEffects::from([BranchEffect::Vote(Vote::ReadOnly)]),
             )
         }
         (Phase::Preparing(_), Resolution::No { reason }) => {
             let vote = BranchEffect::Vote(no(reason.clone()));
-            finish_aborted(transaction, reason, smallvec![vote])
+            finish_aborted(transaction, reason, BranchEffects::from([vote]))
         }
         (Phase::Preparing(_), Resolution::NoWithLocks { reason, redo }) => release_locks(
             redo,
             reason.clone(),
-            smallvec![BranchEffect::Vote(no(reason.clone()))],
+            BranchEffects::from([BranchEffect::Vote(no(reason.clone()))]),
         ),
         (Phase::Preparing(request), Resolution::Promised(promise)) => {
             let vote = shared_yes(&request, promise.prepared.request_hash, promise.prepared.vote());
             (
                 Phase::Prepared(promise.prepared),
-                smallvec![BranchEffect::Vote(vote)],
+                BranchEffects::from([BranchEffect::Vote(vote)]),
             )
         }
         (Phase::Preparing(request), Resolution::Committed { request_hash }) => {
             let vote = shared_yes(&request, request_hash, Vote::Yes);
             let finish = Finish::Committed { request_hash };
-            (Phase::Finished(finish), smallvec![BranchEffect::Vote(vote)])
+            (
+                Phase::Finished(finish),
+                BranchEffects::from([BranchEffect::Vote(vote)]),
+            )
         }
         // Only the decision may release a promise, and the Abort that cancelled this branch is that decision.
         (Phase::Cancelling, Resolution::Promised(promise)) => {
@@ -428,9 +445,11 @@ fn handle_resolution(
         (Phase::Cancelling, Resolution::Yes { redo, .. } | Resolution::NoWithLocks { redo, .. }) => {
             release_locks(redo, ABORTED, BranchEffects::new())
         }
-        (Phase::Cancelling, Resolution::ReadOnly | Resolution::No { .. }) => {
-            finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge])
-        }
+        (Phase::Cancelling, Resolution::ReadOnly | Resolution::No { .. }) => finish_aborted(
+            transaction,
+            ABORTED,
+            BranchEffects::from([BranchEffect::Acknowledge]),
+        ),
         (
             phase @ (Phase::Unknown
             | Phase::Joined { .. }
@@ -455,11 +474,11 @@ fn handle_recorded(phase: Phase) -> Transition {
         // The promise is durable, so the vote may be sent (R3).
         Phase::Promising(prepared) => {
             let vote = BranchEffect::Vote(prepared.vote());
-            (Phase::Prepared(prepared), smallvec![vote])
+            (Phase::Prepared(prepared), BranchEffects::from([vote]))
         }
         Phase::Recording { request_hash } => (
             Phase::Finished(Finish::Committed { request_hash }),
-            smallvec![BranchEffect::Acknowledge],
+            BranchEffects::from([BranchEffect::Acknowledge]),
         ),
         // `Recorded` arrives late if an Abort arrived before the promise was durable. That Abort has already
         // answered the pending Prepares with No.
@@ -480,9 +499,9 @@ fn commit(phase: Phase, request_hash: RequestHash) -> Transition {
     let ignores_hash = mutants::is_on(Mutant::M15);
     match phase {
         Phase::Prepared(prepared) if prepared.request_hash == request_hash || ignores_hash => {
-            let effects = smallvec![BranchEffect::Commit {
+            let effects = BranchEffects::from([BranchEffect::Commit {
                 redo: prepared.redo.clone(),
-            }];
+            }]);
             (Phase::Committing(prepared), effects)
         }
         Phase::Committing(prepared) if prepared.request_hash == request_hash => {
@@ -494,11 +513,11 @@ fn commit(phase: Phase, request_hash: RequestHash) -> Transition {
         ),
         Phase::Finished(Finish::Committed { request_hash: ours }) if ours == request_hash => (
             Phase::Finished(Finish::Committed { request_hash: ours }),
-            smallvec![BranchEffect::Acknowledge],
+            BranchEffects::from([BranchEffect::Acknowledge]),
         ),
         Phase::Finished(Finish::ReadOnly { request_hash: ours }) if ours == request_hash => (
             Phase::Finished(Finish::ReadOnly { request_hash: ours }),
-            smallvec![BranchEffect::Acknowledge],
+            BranchEffects::from([BranchEffect::Acknowledge]),
         ),
         Phase::Cancelling
         | Phase::Interrupted { .. }
@@ -523,13 +542,20 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
         // The Abort overtook the Prepare. The tombstone makes the branch vote No when that Prepare arrives
         // (R4).
-        Phase::Unknown => finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge]),
+        Phase::Unknown => finish_aborted(
+            transaction,
+            ABORTED,
+            BranchEffects::from([BranchEffect::Acknowledge]),
+        ),
         // Pending Prepares get a No immediately; the Abort is acknowledged once the resource manager has
         // released its locks.
-        Phase::Preparing(_) => (Phase::Cancelling, smallvec![BranchEffect::Vote(no(ABORTED))]),
+        Phase::Preparing(_) => (
+            Phase::Cancelling,
+            BranchEffects::from([BranchEffect::Vote(no(ABORTED))]),
+        ),
         Phase::Promising(prepared) => {
             let vote = BranchEffect::Vote(no(ABORTED));
-            release_locks(prepared.redo, ABORTED, smallvec![vote])
+            release_locks(prepared.redo, ABORTED, BranchEffects::from([vote]))
         }
         Phase::Prepared(prepared) => release_locks(prepared.redo, ABORTED, BranchEffects::new()),
         Phase::Joining { done, .. } => join::abort_unfinished(done),
@@ -538,7 +564,7 @@ fn abort(transaction: TransactionId, phase: Phase) -> Transition {
             ignore(phase, IgnoreReason::AlreadyApplying)
         }
         Phase::Finished(Finish::Aborted { .. } | Finish::ReadOnly { .. }) => {
-            (phase, smallvec![BranchEffect::Acknowledge])
+            (phase, BranchEffects::from([BranchEffect::Acknowledge]))
         }
         Phase::Committing(_) | Phase::Recording { .. } | Phase::Finished(Finish::Committed { .. }) => {
             refuse(phase, Violation::AbortOfCommitted)
@@ -577,12 +603,14 @@ fn handle_applied(transaction: TransactionId, phase: Phase) -> Transition {
             };
             (
                 Phase::Recording { request_hash },
-                smallvec![BranchEffect::Record(record)],
+                BranchEffects::from([BranchEffect::Record(record)]),
             )
         }
-        Phase::Aborting { reason, .. } => {
-            finish_aborted(transaction, reason, smallvec![BranchEffect::Acknowledge])
-        }
+        Phase::Aborting { reason, .. } => finish_aborted(
+            transaction,
+            reason,
+            BranchEffects::from([BranchEffect::Acknowledge]),
+        ),
         phase @ (Phase::Unknown
         | Phase::Joining { .. }
         | Phase::Joined { .. }
@@ -600,7 +628,10 @@ fn handle_timer(transaction: TransactionId, phase: Phase) -> Transition {
     match phase {
         Phase::Prepared(_) if mutants::is_on(Mutant::M18) => abort(transaction, phase),
         // After a Yes a timeout leads to an inquiry, never to an abort (R3, R5).
-        Phase::Prepared(prepared) => (Phase::Prepared(prepared), smallvec![BranchEffect::Inquire]),
+        Phase::Prepared(prepared) => (
+            Phase::Prepared(prepared),
+            BranchEffects::from([BranchEffect::Inquire]),
+        ),
         phase @ (Phase::Unknown
         | Phase::Joining { .. }
         | Phase::Joined { .. }

@@ -1,7 +1,7 @@
 # The programs `unanimo` and `unanimo-messages`. Build the image from the root of the repository:
 #   docker build --file deploy/image/Dockerfile --tag unanimo:0.1.0 .
 
-FROM rust:1.95.0-slim-bookworm AS build
+FROM rust:1.100.1-slim-bookworm AS build
 # For librdkafka, the client of Kafka.
 RUN apt-get update && apt-get install --yes --no-install-recommends g++ libssl-dev make pkg-config zlib1g-dev
 WORKDIR /source

@@ -61,7 +61,7 @@ impl CallerKey {
         Ok(Self {
             id: std::array::from_fn(|index| digest[index]),
             cipher: Cipher::new(hash([b"response", caller, key]).into()),
-            key: IdempotencyKey::new(&format!("{:x}", hash([&digest])))?,
+            key: IdempotencyKey::new(&hex::encode(hash([&digest])))?,
         })
     }
 }

@@ -22,7 +22,7 @@ impl Seed {
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng as _;
+    use rand::RngExt as _;
 
     use super::*;
 

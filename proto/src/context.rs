@@ -475,7 +475,7 @@ mod tests {
             (report().to_wire(), |text| BranchReport::from_wire(text).is_err()),
         ] {
             for index in 0..wire.len() {
-                for other in [b'0', b'1', b';', b'x'] {
+                for other in *b"01;x" {
                     let mut bytes = wire.clone().into_bytes();
                     if bytes[index] != other {
                         bytes[index] = other;

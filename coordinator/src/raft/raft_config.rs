@@ -19,16 +19,11 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         election_timeout_max: options.election_max_ms,
         install_snapshot_timeout: options.snapshot_timeout_ms,
         max_payload_entries: ENTRIES_PER_MESSAGE,
-        // Followers that lack purged entries get a snapshot. The threshold is the snapshot interval plus the
-        // retained entries, so a follower that has just installed a snapshot lags by less.
-        replication_lag_threshold: options
-            .snapshot_every_entries
-            .saturating_add(options.keep_entries),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         // Leaves purging to `log::purger`.
         max_in_snapshot_log_to_keep: u64::MAX,
         // The proposer and the journal batch already.
-        api_batch_linger_ms: 0,
+        api_batch_linger_ms: Some(0),
         // A node that was paused or cut off must not depose a healthy leader with its higher term.
         enable_pre_vote: Some(!mutants::is_on(Mutant::M28)),
         // Off, because a leader that resumes its term after a restart could assign a log id twice: see
@@ -36,7 +31,7 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         enable_leader_restore: Some(mutants::is_on(Mutant::F1)),
         // A node that lost its log must not return under its old id.
         allow_log_reversion: Some(false),
-        backoff: BACKOFF.to_owned(),
+        backoff: Some(BACKOFF.to_owned()),
         ..Config::default()
     };
     let config = config.validate().map_err(|error| StartError::Options {

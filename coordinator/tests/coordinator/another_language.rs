@@ -18,7 +18,7 @@ use unanimo_proto::{Outcome, v1};
 
 use crate::cluster::{TestCluster, new_transaction, registration, retry_if_slow, until_known};
 
-const PACKAGES: [&str; 2] = ["grpcio==1.86.0", "grpcio-tools==1.86.0"];
+const PACKAGES: [&str; 2] = ["grpcio==1.86.1", "grpcio-tools==1.86.1"];
 
 /// The participant's process, killed on drop.
 struct PythonParticipant {

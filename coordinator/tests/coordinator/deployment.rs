@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use unanimo_harness::python_with;
 
 /// Python packages that validate the files against their schemas.
-const PACKAGES: [&str; 2] = ["check-jsonschema==0.39.0", "kubernetes-validate==1.37.0"];
+const PACKAGES: [&str; 2] = ["check-jsonschema==0.40.0", "kubernetes-validate==1.37.0"];
 
 static PYTHON: LazyLock<PathBuf> =
     LazyLock::new(|| python_with(&PACKAGES, Path::new(env!("CARGO_TARGET_TMPDIR"))).unwrap());

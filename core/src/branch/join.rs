@@ -7,8 +7,6 @@
 //! A branch takes each operation of a numbered call once, and promises only the work that the initiator's
 //! [`Receipt`] names (R9).
 
-use smallvec::smallvec;
-
 use super::{
     BranchEffect, BranchEffects, JoinAnswer, JoinRequest, Phase, PrepareRequest, Resolution, Transition,
     Work, finish_aborted, ignore, no, release_locks,
@@ -77,7 +75,7 @@ pub(super) fn join(
     request: JoinRequest,
     now: Timestamp,
 ) -> Transition {
-    let answer = |phase, answer| (phase, smallvec![BranchEffect::AnswerJoin(answer)]);
+    let answer = |phase, answer| (phase, BranchEffects::from([BranchEffect::AnswerJoin(answer)]));
     let (operation, id) = (request.operation.clone(), request.id.as_ref());
     let joining = |request, done, receipt, effect| {
         let request = Box::new(request);
@@ -87,7 +85,7 @@ pub(super) fn join(
                 done,
                 receipt,
             },
-            smallvec![effect],
+            BranchEffects::from([effect]),
         )
     };
     match phase {
@@ -106,12 +104,12 @@ pub(super) fn join(
         // One refused operation aborts the branch, so that the rest of its work cannot be committed by
         // mistake.
         Phase::Joined { work, .. } if now >= request.deadline => {
-            let reply = smallvec![BranchEffect::AnswerJoin(refused(EXPIRED))];
+            let reply = BranchEffects::from([BranchEffect::AnswerJoin(refused(EXPIRED))]);
             release(transaction, work, EXPIRED, reply)
         }
         // No receipt covers an operation without a number, so it would commit unseen beside numbered ones.
         Phase::Joined { work, receipt, .. } if receipt.is_some() != id.is_some() => {
-            let reply = smallvec![BranchEffect::AnswerJoin(refused(Reason::failed(MIXED)))];
+            let reply = BranchEffects::from([BranchEffect::AnswerJoin(refused(Reason::failed(MIXED)))]);
             release(transaction, work, Reason::failed(MIXED), reply)
         }
         Phase::Unknown => joining(request, None, None, BranchEffect::Join(operation)),
@@ -159,24 +157,24 @@ pub(super) fn handle_resolution(
         (Resolution::ReadOnly, done) => done.unwrap_or(Work::Read),
         // One refused operation aborts the branch, as in `join`.
         (Resolution::No { reason }, done) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(reason.clone()))];
+            let reply = BranchEffects::from([BranchEffect::AnswerPendingJoin(refused(reason.clone()))]);
             return release(transaction, done.unwrap_or(Work::Read), reason, reply);
         }
         (Resolution::NoWithLocks { reason, redo }, _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(reason.clone()))];
+            let reply = BranchEffects::from([BranchEffect::AnswerPendingJoin(refused(reason.clone()))]);
             return release(transaction, Work::Held { redo }, reason, reply);
         }
         (Resolution::Promised(promise), _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(committing())];
+            let reply = BranchEffects::from([BranchEffect::AnswerPendingJoin(committing())]);
             return (Phase::Prepared(promise.prepared), reply);
         }
         (Resolution::Committed { request_hash }, _) => {
-            let reply = smallvec![BranchEffect::AnswerPendingJoin(committing())];
+            let reply = BranchEffects::from([BranchEffect::AnswerPendingJoin(committing())]);
             return (Phase::Finished(super::Finish::Committed { request_hash }), reply);
         }
     };
     if now >= request.deadline {
-        let reply = smallvec![BranchEffect::AnswerPendingJoin(refused(EXPIRED))];
+        let reply = BranchEffects::from([BranchEffect::AnswerPendingJoin(refused(EXPIRED))]);
         return release(transaction, work, EXPIRED, reply);
     }
     let (receipt, deadline) = (with_operation(receipt, request.id), request.deadline);
@@ -186,7 +184,7 @@ pub(super) fn handle_resolution(
             receipt,
             deadline,
         },
-        smallvec![BranchEffect::AnswerPendingJoin(JoinAnswer::Joined)],
+        BranchEffects::from([BranchEffect::AnswerPendingJoin(JoinAnswer::Joined)]),
     )
 }
 
@@ -211,7 +209,11 @@ pub(super) fn handle_interrupted_resolution(
         }
     };
     match work {
-        Work::Read => finish_aborted(transaction, reason, smallvec![BranchEffect::Acknowledge]),
+        Work::Read => finish_aborted(
+            transaction,
+            reason,
+            BranchEffects::from([BranchEffect::Acknowledge]),
+        ),
         Work::Held { .. } => release(transaction, work, reason, BranchEffects::new()),
     }
 }
@@ -224,7 +226,11 @@ pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
 
 /// Handles a Prepare that arrives while an operation is running.
 pub(super) fn prepare_unfinished(done: Option<Work>) -> Transition {
-    interrupt(done, UNFINISHED, smallvec![BranchEffect::Vote(no(UNFINISHED))])
+    interrupt(
+        done,
+        UNFINISHED,
+        BranchEffects::from([BranchEffect::Vote(no(UNFINISHED))]),
+    )
 }
 
 /// Handles a Prepare for joined work by requesting the resource manager's vote on its locks. Read-only work
@@ -242,23 +248,23 @@ pub(super) fn prepare(
     // A leader that takes the transaction over has no receipt, as it has no operations (R6), so it cannot
     // complete this branch.
     if receipt != request.receipt && !skips_check {
-        let reply = smallvec![BranchEffect::Vote(no(OTHER_WORK))];
+        let reply = BranchEffects::from([BranchEffect::Vote(no(OTHER_WORK))]);
         return release(transaction, work, OTHER_WORK, reply);
     }
     if now >= request.deadline {
-        let reply = smallvec![BranchEffect::Vote(no(TOO_LATE))];
+        let reply = BranchEffects::from([BranchEffect::Vote(no(TOO_LATE))]);
         return release(transaction, work, TOO_LATE, reply);
     }
     match work {
         Work::Held { redo } => (
             Phase::Preparing(request),
-            smallvec![BranchEffect::RequestVote { redo }],
+            BranchEffects::from([BranchEffect::RequestVote { redo }]),
         ),
         Work::Read => {
             let request_hash = request.request_hash;
             (
                 Phase::Finished(super::Finish::ReadOnly { request_hash }),
-                smallvec![BranchEffect::Vote(Vote::ReadOnly)],
+                BranchEffects::from([BranchEffect::Vote(Vote::ReadOnly)]),
             )
         }
     }
@@ -270,7 +276,11 @@ pub(super) fn abort_unfinished(done: Option<Work>) -> Transition {
 
 pub(super) fn abort(transaction: TransactionId, work: Work) -> Transition {
     match work {
-        Work::Read => finish_aborted(transaction, ABORTED, smallvec![BranchEffect::Acknowledge]),
+        Work::Read => finish_aborted(
+            transaction,
+            ABORTED,
+            BranchEffects::from([BranchEffect::Acknowledge]),
+        ),
         Work::Held { .. } => release(transaction, work, ABORTED, BranchEffects::new()),
     }
 }

@@ -168,7 +168,7 @@ impl BranchInput {
 
 /// The effects of one input, in order. Almost every input has a single effect, which is stored inline without
 /// an allocation.
-pub type BranchEffects = SmallVec<[BranchEffect; 1]>;
+pub type BranchEffects = SmallVec<BranchEffect, 1>;
 
 /// An effect for the driver, to be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -85,7 +85,7 @@ impl TransactionId {
         let mut text = [b'-'; UUID_BYTES];
         let mut bytes = self.0.to_be_bytes().into_iter();
         for group in GROUPS {
-            for (digits, byte) in text[group].chunks_exact_mut(2).zip(&mut bytes) {
+            for (digits, byte) in text[group].as_chunks_mut::<2>().0.iter_mut().zip(&mut bytes) {
                 digits[0] = DIGITS[usize::from(byte >> 4)];
                 digits[1] = DIGITS[usize::from(byte & 0xf)];
             }

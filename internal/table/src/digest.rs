@@ -29,23 +29,17 @@ impl Digest {
 
     pub(crate) fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
-        for (part, number) in bytes
-            .chunks_exact_mut(8)
-            .zip([self.batches, self.entries, self.sum])
-        {
-            part.copy_from_slice(&number.to_le_bytes());
-        }
+        let numbers = [self.batches, self.entries, self.sum];
+        bytes.copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
         bytes
     }
 
     /// The digest in these bytes, or `None` if they have the wrong length.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let bytes: &[u8; Self::BYTES] = bytes.try_into().ok()?;
-        let mut numbers = [0; 3];
-        for (number, part) in numbers.iter_mut().zip(bytes.chunks_exact(8)) {
-            *number = word(part);
-        }
-        let [batches, entries, sum] = numbers;
+        let (numbers, []) = bytes.as_chunks() else {
+            return None;
+        };
+        let [batches, entries, sum] = <[_; 3]>::try_from(numbers).ok()?.map(u64::from_le_bytes);
         Some(Self {
             batches,
             entries,

@@ -67,8 +67,9 @@ pub enum BadCertificate {
 impl Certificate {
     /// Reads a certificate in DER, as TLS sends it.
     pub fn from_der(der: &[u8]) -> Result<Self, BadCertificate> {
-        let certificate = x509_cert::Certificate::from_der(der)?.tbs_certificate;
-        let names = certificate.get::<SubjectAltName>()?;
+        let certificate = x509_cert::Certificate::from_der(der)?;
+        let certificate = certificate.tbs_certificate();
+        let names = certificate.get_extension::<SubjectAltName>()?;
         let (mut uris, mut hosts) = (Vec::new(), Vec::new());
         for name in names.into_iter().flat_map(|(_, names)| names.0) {
             match name {
@@ -81,13 +82,13 @@ impl Certificate {
             }
         }
         Ok(Self {
-            subject: certificate.subject.to_string(),
+            subject: certificate.subject().to_string(),
             uris,
             hosts,
-            serial: serial_to_hex(certificate.serial_number.as_bytes()),
-            valid_from: certificate.validity.not_before.to_system_time(),
-            expires: certificate.validity.not_after.to_system_time(),
-            public_key: certificate.subject_public_key_info.to_der()?,
+            serial: serial_to_hex(certificate.serial_number().as_bytes()),
+            valid_from: certificate.validity().not_before.to_system_time(),
+            expires: certificate.validity().not_after.to_system_time(),
+            public_key: certificate.subject_public_key_info().to_der()?,
         })
     }
 

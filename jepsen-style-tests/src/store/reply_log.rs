@@ -130,9 +130,7 @@ fn record(word: &str, transaction: TransactionId, detail: &str) -> Option<Record
             reason: "the decision".into(),
         }),
         ("promised", digits) => {
-            let pairs = digits.as_bytes().chunks_exact(2);
-            let bytes = pairs.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-            let (_, record) = decode_participant_record(&bytes.collect::<Option<Vec<u8>>>()?).ok()?;
+            let (_, record) = decode_participant_record(&hex::decode(digits).ok()?).ok()?;
             Some(record)
         }
         _ => None,

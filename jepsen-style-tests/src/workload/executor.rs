@@ -302,6 +302,7 @@ impl Executor {
 
     /// Submits through one node, and fails over to any node if the first does not answer, has no leader, or
     /// is overloaded.
+    #[expect(clippy::result_large_err, reason = "the call takes far longer than the copy")]
     async fn submit_through(
         &self,
         submission: &Submission,

@@ -22,7 +22,7 @@ mod request;
 #[cfg(test)]
 mod tests;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::cluster::Layout;

@@ -1,7 +1,7 @@
 //! Common parts of the workloads that transfer money. Every transaction adds up to zero, so the total is
 //! constant.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use crate::cluster::Layout;

@@ -205,7 +205,7 @@ pub(crate) fn bounded(text: String) -> String {
 }
 
 pub(crate) fn hash(text: &str) -> String {
-    format!("sha256:{:x}", Sha256::digest(text))
+    format!("sha256:{}", hex::encode(Sha256::digest(text)))
 }
 
 #[cfg(test)]

@@ -243,7 +243,7 @@ fn expire_waiters<A>(waiters: &mut Waiters<A>, now: Instant) {
 }
 
 /// Callers that wait for the same answer. Almost always a single caller.
-pub(crate) type Waiters<A> = SmallVec<[Waiter<A>; 1]>;
+pub(crate) type Waiters<A> = SmallVec<Waiter<A>, 1>;
 
 /// A caller that waits for the answer of a branch, with its timeout.
 pub(crate) struct Waiter<A> {

@@ -264,9 +264,7 @@ fn hash_to_numbers(hash: RequestHash) -> [u64; 4] {
 
 fn hash_from_numbers(numbers: [u64; 4]) -> RequestHash {
     let mut bytes = [0; 32];
-    for (chunk, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        chunk.copy_from_slice(&number.to_be_bytes());
-    }
+    bytes.copy_from_slice(numbers.map(u64::to_be_bytes).as_flattened());
     RequestHash::from_bytes(bytes)
 }
 

@@ -126,6 +126,7 @@ impl From<EvidenceError> for Problem {
 
 /// Starts all processes, runs the transfers with faults, and audits the result. All processes have exited
 /// when this returns or is dropped.
+#[expect(clippy::result_large_err, reason = "a process makes one run")]
 pub async fn run(options: Options, progress: &Progress) -> Result<Report, RunError> {
     let mut cluster = start(&options, progress).await.map_err(|problem| RunError {
         problem,

@@ -173,12 +173,12 @@ pub(in crate::raft) fn snapshot_meta_from_wire(
 pub(in crate::raft) mod append {
     //! AppendEntries requests and their replies.
 
-    use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+    use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
     use super::*;
 
     type Request = AppendEntriesRequest<TypeConfig>;
-    type Answer = StreamAppendResult<TypeConfig>;
+    type Answer = AppendResult<TypeConfig>;
 
     pub(in crate::raft) fn to_wire(request: Request, cluster: &str, target: u64) -> wire::AppendRequest {
         wire::AppendRequest {
@@ -220,8 +220,9 @@ pub(in crate::raft) mod append {
             Ok(matched) => Kind::Matched(Matched {
                 id: matched.as_ref().map(log_id_to_wire),
             }),
-            Err(StreamAppendError::Conflict(at)) => Kind::Conflict(log_id_to_wire(&at)),
-            Err(StreamAppendError::HigherVote(vote)) => Kind::HigherVote(vote_to_wire(&vote)),
+            // Without the hint the leader finds the common entry by a binary search.
+            Err(AppendError::Conflict { log_id, .. }) => Kind::Conflict(log_id_to_wire(&log_id)),
+            Err(AppendError::HigherVote(vote)) => Kind::HigherVote(vote_to_wire(&vote)),
         };
         wire::AppendReply { result: Some(result) }
     }
@@ -232,8 +233,11 @@ pub(in crate::raft) mod append {
         use wire::append_reply::Result as Kind;
         Ok(match reply.result.ok_or(missing("result"))? {
             Kind::Matched(matched) => Ok(matched.id.map(log_id_from_wire)),
-            Kind::Conflict(at) => Err(StreamAppendError::Conflict(log_id_from_wire(at))),
-            Kind::HigherVote(vote) => Err(StreamAppendError::HigherVote(required_vote(Some(vote))?)),
+            Kind::Conflict(at) => Err(AppendError::Conflict {
+                log_id: log_id_from_wire(at),
+                hint: None,
+            }),
+            Kind::HigherVote(vote) => Err(AppendError::HigherVote(required_vote(Some(vote))?)),
         })
     }
 }
@@ -256,17 +260,22 @@ pub(in crate::raft) mod election {
             target,
             vote: Some(vote_to_wire(&request.vote)),
             last_log: request.last_log_id.as_ref().map(log_id_to_wire),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         }
     }
 
+    /// `held` is the receiver's vote. A transfer leads to the next term, and a term has one leader, so the
+    /// candidate's term tells whether the leader of `held` has asked for the election.
     pub(in crate::raft) fn vote_request_from_wire(
         request: wire::VoteRequest,
+        held: Vote,
     ) -> Result<VoteRequest<TypeConfig>, MalformedRaftMessage> {
+        let vote = required_vote(request.vote)?;
+        let follows_held = held.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
         Ok(VoteRequest {
-            vote: required_vote(request.vote)?,
+            vote,
             last_log_id: request.last_log.map(log_id_from_wire),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer_from: (request.leadership_transfer && follows_held).then_some(held),
         })
     }
 

@@ -39,7 +39,7 @@ pub(crate) struct Outcome(pub(crate) Vec<CommandResult>);
 pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<Commands, u64, openraft::BasicNode>;
+pub(crate) type Payload = openraft::EntryPayload<Commands, Membership>;
 pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;

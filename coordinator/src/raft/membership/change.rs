@@ -44,7 +44,9 @@ impl Replica {
             Err(RaftError::APIError(InitializeError::NotInMembers(_))) => Err(MembershipError::NotAMember {
                 node: self.shared.options.node,
             }),
-            Err(RaftError::Fatal(fatal)) => Err(MembershipError::Failed(fatal.to_string())),
+            Err(
+                error @ (RaftError::APIError(InitializeError::InvalidMembership(_)) | RaftError::Fatal(_)),
+            ) => Err(MembershipError::Failed(error.to_string())),
         }
     }
 

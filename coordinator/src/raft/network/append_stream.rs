@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use futures::stream::{BoxStream, Stream, StreamExt as _, unfold};
 use openraft::OptionalSend;
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::AppendEntriesRequest;
 use tonic::Streaming;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::internal as wire;
@@ -16,7 +16,7 @@ use super::peer::{RaftPeer, RpcError, malformed, not_sent};
 use crate::raft::adapter::convert::append;
 use crate::raft::adapter::type_config::TypeConfig;
 
-type AppendResult = StreamAppendResult<TypeConfig>;
+type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 pub(super) type Replies<'a> = BoxStream<'a, Result<AppendResult, RpcError>>;
 
 /// Sends the requests until one fails `Network::check_append`. The stream of replies ends with the first

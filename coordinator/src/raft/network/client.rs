@@ -7,8 +7,8 @@ use futures::stream::{BoxStream, Stream, StreamExt as _, once};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 
@@ -69,11 +69,11 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let single: BoxStream<'static, _> = once(async move { rpc }).boxed();
         let mut replies = RaftNetworkV2::stream_append(self, single, option).await?;
         match replies.next().await {
-            Some(reply) => Ok(AppendEntriesResponse::from(reply?)),
+            Some(reply) => reply,
             None => Err(RPCError::Network(NetworkError::from_string(
                 "the stream ended without a reply",
             ))),

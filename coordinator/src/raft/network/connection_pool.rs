@@ -38,8 +38,7 @@ pub(super) enum ConnectionState {
 }
 
 impl Connection {
-    /// Records the start of a call. Must run before the call, because openraft may cancel the call before it
-    /// times out.
+    /// Records the start of a call. Must run before the call, because its caller may drop it.
     pub(super) fn note_call(&mut self) {
         if matches!(self.state, ConnectionState::Answering) {
             self.state = ConnectionState::AwaitingReply {

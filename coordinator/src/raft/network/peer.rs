@@ -2,8 +2,8 @@
 //!
 //! A lost TCP segment can leave an HTTP/2 connection dead while the channel keeps sending calls into it. So
 //! every wait has a timeout, channels have keep-alive, and a connection is replaced after a few timeouts in a
-//! row. openraft cancels heartbeats before they time out, so a connection that stays silent for the reply
-//! timeout is replaced, too. A connection that reaches the wrong node is also replaced.
+//! row. A connection that has worked, and then stays silent for the reply timeout, is replaced at once.
+//! A connection that reaches the wrong node is also replaced.
 
 use std::future::Future;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::{BoxStream, Stream, StreamExt as _};
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -108,6 +108,20 @@ impl RaftService {
         let own = move |state: &RaftState| Listing::of(node, state.membership_state.effective());
         let own = self.raft.with_raft_state(own).await.map_err(stopped_status)?;
         own.map_or(Ok(()), |own| own.check(&self.address, &sent))
+    }
+
+    async fn vote_request(
+        &self,
+        request: Request<wire::VoteRequest>,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
+        self.check_caller(request.metadata()).await?;
+        let request = request.into_inner();
+        self.check_target(&request.cluster, request.target)?;
+        let held = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        Ok(election::vote_request_from_wire(
+            request,
+            held.map_err(stopped_status)?,
+        )?)
     }
 
     fn append_request(
@@ -229,10 +243,7 @@ impl Raft for RaftService {
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
-        self.check_caller(request.metadata()).await?;
-        let request = request.into_inner();
-        self.check_target(&request.cluster, request.target)?;
-        let request = election::vote_request_from_wire(request)?;
+        let request = self.vote_request(request).await?;
         let asked = request.vote;
         let mut response = self.raft.vote(request).await.map_err(stopped_status)?;
         if mutants::is_on(Mutant::M10) {
@@ -246,10 +257,7 @@ impl Raft for RaftService {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteReply>, Status> {
-        self.check_caller(request.metadata()).await?;
-        let request = request.into_inner();
-        self.check_target(&request.cluster, request.target)?;
-        let request = election::vote_request_from_wire(request)?;
+        let request = self.vote_request(request).await?;
         let mut response = self.raft.pre_vote(request).await.map_err(stopped_status)?;
         if mutants::is_on(Mutant::M10) {
             response.vote_granted = true;

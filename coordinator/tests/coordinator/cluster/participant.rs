@@ -352,7 +352,7 @@ impl Participant for TestParticipant {
             cluster: message.cluster,
             transaction: message.transaction,
             participant: self.sender(message.participant),
-            vote: Some(vote).filter(|_| !self.behaviour.borrow().omits_vote),
+            vote: (!self.behaviour.borrow().omits_vote).then_some(vote),
         }))
     }
 

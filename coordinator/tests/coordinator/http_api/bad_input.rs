@@ -58,7 +58,7 @@ async fn a_mistake_gets_an_error_that_names_it_and_starts_nothing() {
         let refused = keyed
             .post(TRANSACTIONS, body)
             .await
-            .is_problem(400, "MALFORMED", words);
+            .has_problem(400, "MALFORMED", words);
         refused.has(json!({"effect": "none"}));
     }
     for (caller, status, reason, words) in [
@@ -89,10 +89,10 @@ async fn a_mistake_gets_an_error_that_names_it_and_starts_nothing() {
         caller
             .post(TRANSACTIONS, VALID)
             .await
-            .is_problem(status, reason, words);
+            .has_problem(status, reason, words);
     }
     let utf16 = keyed.send("POST", TRANSACTIONS, b"\xff\xfe{\0}\0").await;
-    utf16.is_problem(400, "MALFORMED", "UTF-16");
+    utf16.has_problem(400, "MALFORMED", "UTF-16");
     let commit = format!("{TRANSACTIONS}/{id}/commit");
     for (path, body, words) in [
         (&*format!("{commit}?key=k"), json!({"calls": []}), "no query"),
@@ -110,12 +110,12 @@ async fn a_mistake_gets_an_error_that_names_it_and_starts_nothing() {
             "16384",
         ),
     ] {
-        curl.post(path, body).await.is_problem(400, "MALFORMED", words);
+        curl.post(path, body).await.has_problem(400, "MALFORMED", words);
     }
     for query in ["", "?key=", "?key=a&key=b", "?id=1"] {
         curl.get(&format!("{TRANSACTIONS}{query}"))
             .await
-            .is_problem(400, "MALFORMED", "key");
+            .has_problem(400, "MALFORMED", "key");
     }
     assert_eq!(wallet.received(), []);
     keyed
@@ -208,10 +208,10 @@ async fn a_page_in_a_browser_can_neither_submit_nor_read() {
         let page = curl.key("k").header(header);
         page.post(TRANSACTIONS, VALID)
             .await
-            .is_problem(403, "FORBIDDEN", words);
+            .has_problem(403, "FORBIDDEN", words);
         page.get("/v1/transactions?key=k")
             .await
-            .is_problem(403, "FORBIDDEN", words);
+            .has_problem(403, "FORBIDDEN", words);
     }
     assert_eq!(
         curl.header("Host: site.example").get("/page/data").await.status,

@@ -56,7 +56,7 @@ impl Exchange {
 
     /// Asserts an error whose detail has these words.
     #[track_caller]
-    pub(super) fn is_problem(self, status: u16, reason: &str, words: &str) -> Self {
+    pub(super) fn has_problem(self, status: u16, reason: &str, words: &str) -> Self {
         let found = (
             self.status,
             self.text("reason"),

@@ -44,7 +44,7 @@ async fn the_file_describes_every_route_and_the_node_gives_every_status() {
             callers.push((curl.header("Content-Type: text/plain"), 415));
             curl.post(path, &huge)
                 .await
-                .is_problem(413, "TOO_LARGE", "4194304");
+                .has_problem(413, "TOO_LARGE", "4194304");
         }
         for (caller, status) in callers {
             caller
@@ -55,13 +55,13 @@ async fn the_file_describes_every_route_and_the_node_gives_every_status() {
     for (method, path, body) in &requests(old, "wallet")[..4] {
         let expired = curl.send(method, path, body.as_bytes()).await;
         expired
-            .is_problem(410, "EXPIRED", "expired")
+            .has_problem(410, "EXPIRED", "expired")
             .has(json!({"effect": "unknown"}));
     }
     for (_, path, body) in &requests(new_transaction(), "nobody")[..3] {
         curl.post(path, body)
             .await
-            .is_problem(422, "UNKNOWN_PARTICIPANT", "nobody");
+            .has_problem(422, "UNKNOWN_PARTICIPANT", "nobody");
     }
 
     set_vote(&wallet, None);
@@ -83,10 +83,10 @@ async fn the_file_describes_every_route_and_the_node_gives_every_status() {
     curl.header("Origin: null").get("/v1/openapi.yaml").await;
     curl.get("/")
         .await
-        .is_problem(404, "UNKNOWN_PATH", "POST /v1/transactions");
+        .has_problem(404, "UNKNOWN_PATH", "POST /v1/transactions");
     let wrong = curl.send("PUT", TRANSACTIONS, b"{}").await;
     assert_eq!(
-        wrong.is_problem(405, "UNKNOWN_METHOD", "POST").headers["allow"],
+        wrong.has_problem(405, "UNKNOWN_METHOD", "POST").headers["allow"],
         "POST, GET"
     );
     curl.check_openapi(&["--complete"]).await;

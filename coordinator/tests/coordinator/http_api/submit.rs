@@ -47,7 +47,7 @@ async fn the_same_json_is_the_same_request_at_every_node_and_in_both_versions_of
 
     let other = first.replace("18446744073709551617", "18446744073709551616");
     let reused = curl.key("a+b \"c\"").post(TRANSACTIONS, other).await;
-    let reused = reused.is_problem(422, "REQUEST_MISMATCH", "GET /v1/transactions?key=");
+    let reused = reused.has_problem(422, "REQUEST_MISMATCH", "GET /v1/transactions?key=");
     reused.has(json!({"effect": "unknown"}));
     curl.check_openapi(&[]).await;
 }
@@ -70,7 +70,7 @@ async fn a_cause_that_may_pass_is_retried_by_the_node_and_never_an_outcome() {
         (is_busy && prepared(&wallet).len() >= before + 3).then_some(reply)
     })
     .await;
-    busy.is_problem(503, "NOT_YET", "a lock");
+    busy.has_problem(503, "NOT_YET", "a lock");
     let latest = curl.until("GET", "/v1/transactions?key=k", b"", |reply| {
         reply.json()["outcome"] == "aborted"
     });
@@ -83,7 +83,7 @@ async fn a_cause_that_may_pass_is_retried_by_the_node_and_never_an_outcome() {
             json!({"branches": {"wallet": 2}, "timeout_ms": 1000}),
         )
         .await;
-    other.is_problem(422, "REQUEST_MISMATCH", "another request");
+    other.has_problem(422, "REQUEST_MISMATCH", "another request");
     assert!(prepared(&wallet).iter().all(|(_, operation)| operation == "1"));
 
     // Without a key there is one attempt, and its abort is the outcome.

@@ -103,7 +103,7 @@ async fn certificates_roles_and_revocations_are_those_of_grpc() {
     ] {
         let refused = caller.key("k").post(TRANSACTIONS, &body).await;
         refused
-            .is_problem(403, reason, words)
+            .has_problem(403, reason, words)
             .has(json!({"effect": "none"}));
     }
     anonymous.once("GET", look_up, b"").await.unwrap_err();

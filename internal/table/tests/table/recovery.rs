@@ -71,7 +71,7 @@ fn a_killed_process_loses_no_checkpoint() {
     if let Some(directory) = env::var_os(CHILD) {
         let table = open(directory.as_ref()).table;
         let first = contents(&table).len() as u64 / 2;
-        for number in first.. {
+        for number in first..u64::MAX {
             let mut batch = Batch::new();
             batch.put(
                 [b"a", number.to_be_bytes().as_slice()].concat(),

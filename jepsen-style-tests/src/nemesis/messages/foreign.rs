@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
@@ -73,7 +73,7 @@ impl OtherCluster {
         Vec<to_participants::ParticipantEnvelope>,
         Vec<CoordinatorEnvelope>,
     ) {
-        let recorded: Vec<&RecordedCall> = self.call_log.recorded().choose_multiple(random, CALLS).collect();
+        let recorded: Vec<&RecordedCall> = self.call_log.recorded().sample(random, CALLS).collect();
         let to_participants = recorded
             .iter()
             .map(|recorded| to_participants::from_another_cluster(FOREIGN_CLUSTER, recorded))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::Instant;
@@ -65,11 +65,7 @@ impl Replay {
                 !self.after_forgetting || self.call_log.is_closed(cluster, recorded.transaction)
             })
             .collect();
-        eligible
-            .choose_multiple(random, ROUND)
-            .copied()
-            .cloned()
-            .collect()
+        eligible.sample(random, ROUND).copied().cloned().collect()
     }
 
     /// Waits for a recorded Commit to replay. A timeout is not an error.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use futures::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::timeout;
 use unanimo_messages::{Event, Outbox};
 use unanimo_service_database::servers::TIMEOUT;

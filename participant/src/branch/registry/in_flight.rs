@@ -28,7 +28,7 @@ impl InFlightLimit {
         let reserve = |count: usize| (count < limit).then_some(count + 1);
         let reserved = self
             .count
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, reserve);
         let what = "branches are in flight";
         reserved.map_or(Err(Refusal::Overloaded { what, limit }), |_| Ok(()))
     }

@@ -195,7 +195,7 @@ impl LibpqSettings {
     fn set(&mut self, name: &str, value: Vec<u8>) {
         match self.0.get_mut(name) {
             Some(list) if ["host", "hostaddr", "port"].contains(&name) => {
-                list.extend([b','].into_iter().chain(value))
+                list.extend(b",".iter().copied().chain(value))
             }
             _ => _ = self.0.insert(name.to_owned(), value),
         }

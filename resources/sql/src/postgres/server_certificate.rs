@@ -18,8 +18,9 @@ pub(super) struct Version1Key {
 impl Version1Key {
     /// None for any other certificate.
     pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let signed = Certificate::from_der(certificate).ok()?.tbs_certificate;
-        let info = (signed.version == Version::V1).then_some(signed.subject_public_key_info)?;
+        let certificate = Certificate::from_der(certificate).ok()?;
+        let signed = certificate.tbs_certificate();
+        let info = (signed.version() == Version::V1).then_some(signed.subject_public_key_info())?;
         Some(Self {
             info: info.to_der().ok()?.into(),
             key: info.subject_public_key.as_bytes()?.to_vec(),
@@ -61,7 +62,7 @@ impl Version1Key {
 /// signature, but SHA-256 at least. None if the signature's algorithm names no function. `tokio-postgres`
 /// keeps its own result private.
 pub(crate) fn end_point_hash(certificate: &CertificateDer<'_>) -> Option<Vec<u8>> {
-    let algorithm = Certificate::from_der(certificate).ok()?.signature_algorithm.oid;
+    let algorithm = Certificate::from_der(certificate).ok()?.signature_algorithm().oid;
     // Each line has the identifiers for RSA, then those for ECDSA.
     match algorithm.to_string().as_str() {
         "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" | "1.2.840.10045.4.1" | "1.2.840.10045.4.3.2" => {

@@ -8,7 +8,7 @@ use reference_bank::AccountId;
 use super::lines::{Lines, has_open_quote};
 use super::{HEADER, InputError, RowProblem, shortened};
 
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 
 /// Maximum number of lines above the header.
 const MAX_ROWS_ABOVE: u64 = 50;

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use reference_bank::transfer::Transfer;
 use reference_bank::{ACCOUNTS_PER_BANK, AccountId, BankName, Cents};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::ValueEnum;
 use futures::future::try_join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::Serialize;
 use thiserror::Error;
 use tonic::transport::Channel;

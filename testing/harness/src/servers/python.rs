@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The interpreter of a virtual environment with these packages, such as `grpcio==1.86.0`. The first call
+/// The interpreter of a virtual environment with these packages, such as `grpcio==1.86.1`. The first call
 /// installs them below `folder`, such as a test's `CARGO_TARGET_TMPDIR`, and later calls reuse them.
 pub fn python_with(packages: &[&str], folder: &Path) -> io::Result<PathBuf> {
     let name = packages.join("-").replace("==", "-");

@@ -7,7 +7,7 @@ use super::python::python_with;
 use super::server::{Product, Server, system};
 use crate::ServerError;
 
-const PACKAGE: &str = "ministack==1.5.33";
+const PACKAGE: &str = "ministack==1.6.4";
 
 /// Starts the package's program with a shorter deduplication window. For each message, the server copies the
 /// ids of the whole window. With SQS's five minutes and 80 messages a second in each of two queues, that

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use futures::{StreamExt as _, stream};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde::Serialize;
 use unanimo_harness::{PATIENCE, retry_until_ok};
 

@@ -164,7 +164,7 @@ impl Replication {
 
 /// The server's message, detail and hint.
 fn refusal(content: &[u8]) -> BoxError {
-    let parts = [b'M', b'D', b'H'].map(|tag| error_field(content, tag));
+    let parts = b"MDH".map(|tag| error_field(content, tag));
     parts.into_iter().flatten().collect::<Vec<_>>().join(". ").into()
 }
 
