@@ -59,9 +59,7 @@ pub enum Mutant {
     M46,
     M47,
     M48,
-    F1,
     F2,
-    F3,
     F4,
     F5,
     F6,
@@ -147,7 +145,7 @@ impl Mutant {
     ];
 
     /// The mutants of the full-stack simulation.
-    pub const FULL_STACK: [Self; 6] = [Self::F1, Self::F2, Self::F3, Self::F4, Self::F5, Self::F6];
+    pub const FULL_STACK: [Self; 4] = [Self::F2, Self::F4, Self::F5, Self::F6];
 
     /// The mutant with this name, such as `M4`.
     pub fn named(name: &str) -> Option<Self> {
@@ -213,9 +211,7 @@ impl Mutant {
             Self::M46 => "a Prepared record lacks the result",
             Self::M47 => "a branch does not compare its work with a receipt that lists nested calls",
             Self::M48 => "an attempt starts while a member still holds the work of the previous one",
-            Self::F1 => "a leader resumes its term after a restart",
             Self::F2 => "dead connections are not detected",
-            Self::F3 => "a stream to another node is connected before there is anything to send",
             Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
             Self::F6 => "a service leaves the reports of its nested calls out of its reply",

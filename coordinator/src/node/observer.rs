@@ -1,7 +1,7 @@
 //! Keeps the gauges of a node, the health of its participants and its list of revoked certificates up to
 //! date.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ pub(super) async fn observe(
 struct Peers {
     /// When this node became the leader.
     leads_since: Option<Instant>,
-    /// The nodes with gauges.
-    known: BTreeSet<NodeId>,
+    /// The nodes with gauges: the last entry of each, and when it last stored one or lacked none.
+    known: BTreeMap<NodeId, (Option<u64>, Instant)>,
 }
 
 impl Peers {
@@ -81,23 +81,29 @@ impl Peers {
         let others = status.nodes.iter().filter(|other| other.node != status.node);
         let mut removed = std::mem::take(&mut self.known);
         for other in others {
+            let lag = status
+                .last_log
+                .unwrap_or_default()
+                .saturating_sub(other.matched.unwrap_or_default());
+            // A node whose disk hangs still answers heartbeats. One that receives a snapshot stores no entry.
+            let is_owed_entries = leads && lag > 0 && other.matched >= status.purged;
+            let progress = removed
+                .remove(&other.node)
+                .filter(|(matched, _)| is_owed_entries && *matched == other.matched);
+            let progress = progress.unwrap_or_else(|| (other.matched, Instant::now()));
             let (lag, silent) = match self.leads_since {
                 Some(since) => {
                     let since_reply = other.since_reply_ms.map(Duration::from_millis);
-                    let last_log = status.last_log.unwrap_or_default();
-                    (
-                        last_log.saturating_sub(other.matched.unwrap_or_default()),
-                        // A node that was down from the beginning has never answered this leader.
-                        since_reply.unwrap_or_else(|| since.elapsed()),
-                    )
+                    // A node that was down from the beginning has never answered this leader.
+                    let since_reply = since_reply.unwrap_or_else(|| since.elapsed());
+                    (lag, since_reply.max(progress.1.elapsed()))
                 }
                 None => (0, Duration::ZERO),
             };
             set_peer_gauges(other.node.0, lag, silent);
-            removed.remove(&other.node);
-            self.known.insert(other.node);
+            self.known.insert(other.node, progress);
         }
-        for node in removed {
+        for node in removed.into_keys() {
             set_peer_gauges(node.0, 0, Duration::ZERO);
         }
     }

@@ -26,9 +26,8 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         api_batch_linger_ms: Some(0),
         // A node that was paused or cut off must not depose a healthy leader with its higher term.
         enable_pre_vote: Some(!mutants::is_on(Mutant::M28)),
-        // Off, because a leader that resumes its term after a restart could assign a log id twice: see
-        // `check`.
-        enable_leader_restore: Some(mutants::is_on(Mutant::F1)),
+        // A leader that restarts must not campaign without a pre-vote: it would depose its successor.
+        enable_leader_restore: Some(false),
         // A node that lost its log must not return under its old id.
         allow_log_reversion: Some(false),
         backoff: Some(BACKOFF.to_owned()),
@@ -42,20 +41,14 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
 }
 
 /// Refuses a configuration that loses decisions or disturbs the cluster.
-///
-/// A leader that resumes its term after a restart may have sent entries that it had not synced. It would
-/// reuse their log ids for new entries. Followers that have the old entries would acknowledge the new ones
-/// without storing them: logs and tables diverge, and an acknowledged decision exists on one node only.
 fn check(config: &Config) -> Result<(), StartError> {
     let refuse = |reason: &str| {
         Err(StartError::Options {
             reason: reason.to_owned(),
         })
     };
-    if config.enable_leader_restore != Some(false) && !mutants::is_on(Mutant::F1) {
-        return refuse(
-            "a leader must not resume its term after a restart: acknowledged decisions would be lost",
-        );
+    if config.enable_leader_restore != Some(false) {
+        return refuse("leader restore must be off: otherwise a leader that restarts deposes its successor");
     }
     if config.enable_pre_vote != Some(true) && !mutants::is_on(Mutant::M28) {
         return refuse("pre-vote must be on: otherwise a node that was paused deposes a healthy leader");
@@ -85,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_never_resumes_its_term_after_a_restart() {
+    fn a_leader_does_not_campaign_at_once_after_a_restart() {
         let config = of(&options()).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         for restore in [Some(true), None] {
@@ -94,7 +87,7 @@ mod tests {
                 ..config.clone()
             };
             let error = check(&config).unwrap_err().to_string();
-            assert!(error.contains("acknowledged decisions would be lost"), "{error}");
+            assert!(error.contains("deposes its successor"), "{error}");
         }
     }
 

@@ -93,9 +93,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M48 => vec![model()],
         // A vote has to be requested again after the participant's restart, as a new leader does.
         Mutant::M46 => vec![keys("kill-all"), model()],
-        Mutant::F1 => vec![raft("raft_config::")],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
-        Mutant::F2 | Mutant::F3 | Mutant::F4 | Mutant::F5 => Vec::new(),
+        Mutant::F2 | Mutant::F4 | Mutant::F5 => Vec::new(),
         Mutant::F6 => vec![Detector::run("booking", "kill-participant")],
     }
 }
@@ -209,11 +208,7 @@ mod tests {
     #[test]
     fn every_detector_selects_a_test() {
         let mut unmatched = Vec::new();
-        for detector in Mutant::ALL
-            .into_iter()
-            .chain([Mutant::F1, Mutant::F6])
-            .flat_map(of)
-        {
+        for detector in Mutant::ALL.into_iter().chain([Mutant::F6]).flat_map(of) {
             let Detector::Tests {
                 package,
                 program,
@@ -268,8 +263,8 @@ mod tests {
     #[test]
     fn a_mutant_without_detectors_is_refused() {
         let chosen = |name: &str| crate::mutants::chosen(&[name.to_owned()]);
-        assert_eq!(chosen("F1").unwrap(), [Mutant::F1]);
-        for name in ["F2", "F3"] {
+        assert_eq!(chosen("F6").unwrap(), [Mutant::F6]);
+        for name in ["F2", "F4"] {
             assert!(chosen(name).unwrap_err().contains("full-stack"));
         }
     }

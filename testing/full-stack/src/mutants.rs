@@ -10,10 +10,8 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, run_seed};
 
 /// The mutants that are tested unless `--only` is given.
-const DEFAULT_MUTANTS: [Mutant; 13] = [
-    Mutant::F1,
+const DEFAULT_MUTANTS: [Mutant; 11] = [
     Mutant::F2,
-    Mutant::F3,
     Mutant::F4,
     Mutant::F5,
     Mutant::F6,

@@ -295,7 +295,7 @@ impl Replica {
                 drop(wait.metrics(shown, "change shown").await);
                 Ok(())
             }
-            // Even `ForwardToLeader` is an indefinite error: a change of voters takes two entries, and the
+            // Even `ForwardToLeader` is an indefinite error: a change of voters may take two entries, and the
             // first may be committed.
             Err(RaftError::APIError(error)) => Err(MembershipError::Unknown {
                 reason: error.to_string(),
@@ -304,13 +304,18 @@ impl Replica {
         }
     }
 
-    /// Sends a heartbeat, and returns the nodes that acknowledge it, including this one. Waits until
-    /// `is_sufficient` accepts these nodes, or for an election timeout.
+    /// Sends a heartbeat, and returns the nodes that acknowledge it and store entries, including this one.
+    /// Waits until `is_sufficient` accepts these nodes, or for an election timeout.
     pub(super) async fn answering(
         &self,
         is_sufficient: impl Fn(&BTreeSet<u64>) -> bool + Send + Sync,
     ) -> Result<BTreeSet<u64>, MembershipError> {
-        let since = TypeConfig::now();
+        let (since, before) = (TypeConfig::now(), self.require_leader()?);
+        // A node whose disk hangs still acknowledges heartbeats.
+        let stores = |metrics: &Metrics, node: u64| {
+            let matched = |metrics: &Metrics| Some(metrics.replication.as_ref()?.get(&node)?.as_ref()?.index);
+            matched(metrics) >= before.last_log_index || matched(metrics) > matched(&before)
+        };
         let heartbeat = self.shared.raft.trigger().heartbeat().await;
         heartbeat.map_err(|fatal| MembershipError::Failed(fatal.to_string()))?;
         let answered = |metrics: &Metrics| {
@@ -318,6 +323,7 @@ impl Replica {
             let answered = heartbeats.filter(|(_, at)| at.as_ref().is_some_and(|at| **at >= since));
             answered
                 .map(|(node, _)| *node)
+                .filter(|node| stores(metrics, *node))
                 .chain([metrics.id])
                 .collect::<BTreeSet<u64>>()
         };

@@ -1,6 +1,6 @@
 //! Leadership transfer to another voter.
 //!
-//! openraft's own transfer stops heartbeats and proposals until another node leads, without a timeout. So
+//! openraft's own transfer stops heartbeats and proposals until another node leads, and calls an election if it fails. So
 //! this module blocks proposals, sends openraft's transfer request itself, and resumes proposals once another
 //! node leads or after a timeout. This node leads until another is elected.
 

@@ -8,7 +8,6 @@ use openraft::OptionalSend;
 use openraft::network::RPCTypes;
 use openraft::raft::AppendEntriesRequest;
 use tonic::Streaming;
-use unanimo_core::mutants::{self, Mutant};
 use unanimo_proto::internal as wire;
 
 use super::append_batcher::AppendBatcher;
@@ -25,17 +24,11 @@ pub(super) async fn replicate<S>(peer: &mut RaftPeer, mut input: S) -> Result<Re
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    // Wait for a request before connecting: after an error openraft backs off inside this stream, and without
-    // the wait a dead node would be called in a hot loop.
-    let first = if mutants::is_on(Mutant::F3) {
-        None
-    } else {
-        let Some(first) = input.next().await else {
-            return Ok(futures::stream::empty().boxed());
-        };
-        Some(first)
+    // Waits for a request before connecting, so that a stream without one costs no call.
+    let Some(first) = input.next().await else {
+        return Ok(futures::stream::empty().boxed());
     };
-    let requests = futures::stream::iter(first).chain(AppendBatcher::new(input));
+    let requests = futures::stream::iter([first]).chain(AppendBatcher::new(input));
     let (replies, requests) = match open(peer, requests).await {
         Ok(opened) => opened,
         Err(error) => {

@@ -245,7 +245,6 @@ impl LeaderWatch {
 
     /// The leader to watch. None if there is no leader, or if this node leads or is not a voter.
     fn followed_leader(&self) -> Option<WatchedLeader> {
-        // Uses the server metrics because, unlike the full metrics, they do not change with every entry.
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;

@@ -2,7 +2,7 @@
 //! and connections to them.
 //!
 //! A request is sent only under this node's current vote. A replication task of openraft may outlive this
-//! node's leadership, and puts the current commit index into its next request. If the successor has advanced
+//! node's leadership. If it put the current commit index into its next request, and the successor had advanced
 //! that index, the request would claim, under the old vote, that entries of a later term are committed, and a
 //! follower that still knows the old vote would commit its own entries at those indexes.
 

@@ -114,12 +114,8 @@ async fn a_dead_connection_is_replaced_for_heartbeats_and_votes() {
     let mut peer = caller.client().await;
     for _ in 0..2 {
         let answered = async {
-            // openraft cancels a heartbeat after one interval.
             let option = RPCOption::new(interval);
-            while !matches!(
-                timeout(interval, peer.append_entries(heartbeat(), option.clone())).await,
-                Ok(Ok(_))
-            ) {}
+            while peer.append_entries(heartbeat(), option.clone()).await.is_err() {}
         };
         timeout(DEADLINE, answered).await.unwrap();
         firewall.silence();

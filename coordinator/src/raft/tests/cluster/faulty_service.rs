@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
+use futures::stream::{BoxStream, StreamExt as _};
 use tokio::sync::{Mutex, watch};
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_proto::internal::{self as wire, raft_server::Raft};
@@ -24,6 +24,8 @@ pub(super) struct ServiceFaults {
     pub(super) snapshot_gate: Arc<Mutex<()>>,
     /// The number of snapshots that have reached the gate.
     pub(super) snapshots: watch::Sender<usize>,
+    /// While set, replies that acknowledge a later index wait, as they do for a disk that hangs.
+    pub(super) stores_up_to: watch::Sender<Option<u64>>,
 }
 
 pub(super) struct FaultyService(pub(super) RaftService, pub(super) ServiceFaults);
@@ -36,7 +38,21 @@ impl Raft for FaultyService {
         &self,
         request: Request<Streaming<wire::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.0.append(request).await
+        let limit = self.1.stores_up_to.clone();
+        let replies = self.0.append(request).await?.into_inner().then(move |reply| {
+            let mut limit = limit.subscribe();
+            async move {
+                if let Ok(wire::AppendReply {
+                    result: Some(wire::append_reply::Result::Matched(matched)),
+                }) = &reply
+                {
+                    let index = matched.id.map(|id| id.index);
+                    drop(limit.wait_for(|limit| limit.is_none() || index <= *limit).await);
+                }
+                reply
+            }
+        });
+        Ok(Response::new(replies.boxed()))
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {

@@ -127,17 +127,51 @@ async fn a_dead_learner_is_removed_and_can_be_added_again() {
     cluster.stop_all().await;
 }
 
+/// Such a node still answers heartbeats.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_removal_leaves_a_majority_that_needs_a_node_whose_disk_hangs() {
+    let mut cluster = Cluster::form(3, |_| ()).await;
+    let leader = cluster.leader().await;
+    let (hanging, healthy) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let replica = cluster.nodes[&leader].replica.clone();
+    let matched = |status: &crate::raft::types::ReplicaStatus| {
+        let node = status.nodes.iter().find(|node| node.node.0 == hanging);
+        node.and_then(|node| node.matched)
+    };
+    let is_caught_up = |status: &_| matched(status) == status.last_log;
+    let stored = cluster.nodes[&leader]
+        .until("caught up", is_caught_up)
+        .await
+        .last_log;
+    let limit = cluster.sites[&hanging].faults.stores_up_to.clone();
+    limit.send_replace(stored);
+    replica.propose(vec![decide(1, 1, 1)]).await.unwrap();
+
+    let refused = replica.remove_node(NodeId(healthy)).await;
+    assert!(
+        matches!(refused, Err(MembershipError::NoMajority(_))),
+        "{refused:?}"
+    );
+    limit.send_replace(None);
+    cluster.assert_same().await;
+    drop(replica);
+    cluster.stop_all().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_interrupted_membership_change_is_finished() {
     let mut cluster = Cluster::form(1, |_| ()).await;
     cluster.leader().await;
-    let mut site = Site::new(2).await;
-    let (node, address) = (site.start().await, site.address.clone());
-    cluster.nodes.insert(2, node);
-    cluster.sites.insert(2, site);
+    let mut nodes = std::collections::BTreeMap::new();
+    // Two voters at once, because openraft adds a single one in one step.
+    for id in [2, 3] {
+        let mut site = Site::new(id).await;
+        nodes.insert(id, BasicNode::new(&site.address));
+        cluster.nodes.insert(id, site.start().await);
+        cluster.sites.insert(id, site);
+    }
     let replica = cluster.nodes[&1].replica.clone();
     let raft = &replica.shared.raft;
-    let nodes = [(2, BasicNode::new(&address))].into();
     let followed = raft.change_membership(ChangeMembers::AddNodes(nodes), true).await;
     followed.unwrap();
     // openraft runs both steps of a joint-consensus change in one call. This cancels the call between the
@@ -145,7 +179,7 @@ async fn an_interrupted_membership_change_is_finished() {
     tokio::select! {
         biased;
         _ = cluster.nodes[&1].until("between the steps", |status| status.changing) => {}
-        _ = raft.change_membership(ChangeMembers::AddVoterIds([2].into()), true) => panic!("not interrupted"),
+        _ = raft.change_membership(ChangeMembers::AddVoterIds([2, 3].into()), true) => panic!("not interrupted"),
     }
     assert!(replica.status().changing);
     replica.finish_change().await.unwrap();
