@@ -355,6 +355,10 @@ fn conclude(answer: Result<Vote, BoxError>, reports: &CallReports, calls_in_flig
     };
     let in_flight = || format!("the function returned with {calls_in_flight} calls in flight; await them");
     let reason = match reports.blame(own_refusal) {
+        // A refusal may follow from the missing reply.
+        Some((_, reason)) if reason.cause() == Cause::Refused && calls_in_flight > 0 => {
+            Reason::failed(in_flight())
+        }
         Some((Some(participant), reason)) => reason.with_text(format!("{participant}: {reason}")),
         Some((None, reason)) => reason,
         None => Reason::failed(defect.unwrap_or_else(in_flight)),

@@ -110,6 +110,9 @@ pub fn bind_key<N: Node>(
         if let Some(previous) = unreleased_attempt(node, keyed)? {
             return Ok(KeyStep::AwaitRelease(previous));
         }
+    } else if keyed.after.is_some() && freshness == Freshness::Applied {
+        // A stale table lacks the previous attempt, which may not be released.
+        return Ok(KeyStep::ReadBarrier);
     }
     let starts = match commit(node, request, freshness)? {
         CommitStep::ReadBarrier => return Ok(KeyStep::ReadBarrier),

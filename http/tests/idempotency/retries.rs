@@ -15,7 +15,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 fn request(uri: &str, key: &str, headers: &[(&str, &str)], content: &str) -> Request<Body> {
     let mut request = Request::post(uri).header("x-user", "ann");
     for (name, value) in [("idempotency-key", key)].iter().chain(headers) {
-        request = request.header(*name, *value);
+        request = request.header(*name, value.as_bytes());
     }
     request.body(content.to_owned().into()).unwrap()
 }

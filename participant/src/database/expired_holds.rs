@@ -48,10 +48,25 @@ impl HoldSearch {
     /// refusal, the service is only busy, because a retry may succeed.
     pub fn refusal(self, reason: Reason) -> Reason {
         match self {
-            Self::Incomplete if reason.cause() == Cause::Refused => Reason::busy(reason),
+            Self::Incomplete if may_be_due_to_holds(&reason) => Reason::busy(reason),
             Self::Complete | Self::Incomplete => reason,
         }
     }
+}
+
+/// The No of a `reserve` whose changes may be committed. It is a defect, but final for its key, because each
+/// further run would commit again.
+pub fn stray_commit() -> Reason {
+    Reason::new(
+        Cause::Refused,
+        "the operation ended its SQL transaction itself (COMMIT, ROLLBACK, or a statement that commits, such as CREATE TABLE), or \
+         continued after a deadlock; its committed changes are not rolled back",
+    )
+}
+
+/// Whether a `reserve` with this No may succeed once expired holds are released, and may run again.
+pub(super) fn may_be_due_to_holds(reason: &Reason) -> bool {
+    reason.cause() == Cause::Refused && *reason != stray_commit()
 }
 
 struct ExpiryTask {

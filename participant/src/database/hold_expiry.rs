@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
-use unanimo_core::{Cause, HoldId, ParticipantId, Reason};
+use unanimo_core::{HoldId, ParticipantId, Reason};
 
 use super::call_batcher::CallBatcher;
-use super::expired_holds::{ExpiredHolds, HoldSearch};
+use super::expired_holds::{ExpiredHolds, HoldSearch, may_be_due_to_holds};
 use crate::ResourceError;
 
 /// The expiry of holds in one process. Off until the service enables holds.
@@ -128,8 +128,7 @@ impl HoldExpiry {
         reason: &Reason,
         search: impl Future<Output = Result<HoldSearch, ResourceError>>,
     ) -> Option<HoldSearch> {
-        // A failed `reserve` must not run again: it may have committed changes itself.
-        if !self.is_enabled() || reason.cause() != Cause::Refused {
+        if !self.is_enabled() || !may_be_due_to_holds(reason) {
             return None;
         }
         match timeout(self.operation_timeout, self.searches.run(search)).await {

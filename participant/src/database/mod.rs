@@ -34,7 +34,7 @@ use crate::TransactionId;
 pub use call_batcher::CallBatcher;
 pub use decision_queue::DecisionQueue;
 pub use earlier_runs::EarlierRuns;
-pub use expired_holds::HoldSearch;
+pub use expired_holds::{HoldSearch, stray_commit};
 pub use fencing::{LocalHealth, admit_heartbeat, log_fencing};
 pub use handlers::{Handlers, Ticket, is_ticket};
 pub use hold_expiry::HoldExpiry;

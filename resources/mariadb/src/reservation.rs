@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout_at;
 use unanimo_core::{Reason, Vote};
 use unanimo_participant::database::reservations::{self, Request};
+use unanimo_participant::database::stray_commit;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
@@ -240,7 +241,7 @@ impl<R: Reservation> Reservations<R> {
             Ok(Vote::No { reason }) => reason.into(),
             Err(failure) => failure,
         };
-        report_if_ended(database.names(), transaction, &refused);
+        let refused = refuse_if_ended(database.names(), transaction, refused);
         match shares_journal {
             false => database.refuse(refused, session, call, &rollback).await,
             true => {
@@ -253,18 +254,20 @@ impl<R: Reservation> Reservations<R> {
     }
 }
 
-/// Tells the operator of a `reserve` that has ended its SQL transaction. No `cancel` follows, so its
+/// Refuses a `reserve` that has ended its SQL transaction, and tells the operator. No `cancel` follows, so its
 /// committed changes stay.
-fn report_if_ended(names: &Names, transaction: TransactionId, failure: &Failure) {
-    if let Failure::Ended = failure {
-        count_stray_commit(&names.participant);
-        tracing::error!(
-            participant = %names.participant,
-            %transaction,
-            "a reserve ended its SQL transaction, and is refused: undo the changes that it has committed, and remove its COMMIT, \
-             START TRANSACTION or DDL"
-        );
-    }
+fn refuse_if_ended(names: &Names, transaction: TransactionId, failure: Failure) -> Failure {
+    let Failure::Ended = failure else {
+        return failure;
+    };
+    count_stray_commit(&names.participant);
+    tracing::error!(
+        participant = %names.participant,
+        %transaction,
+        "a reserve ended its SQL transaction, and is refused: undo the changes that it has committed, and remove its COMMIT, \
+         START TRANSACTION or DDL"
+    );
+    stray_commit().into()
 }
 
 impl<R: Reservation> ResourceManager for Reservations<R> {

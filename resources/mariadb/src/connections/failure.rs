@@ -123,11 +123,9 @@ impl Failure {
             Self::No { reason, .. } => Ok(reason),
             Self::Lost(text) => Ok(Reason::failed(text)),
             Self::Fenced => Ok(Reason::busy(UNREGISTERED)),
-            // Final for the key although it is a defect, because each further attempt would commit again.
-            Self::Ended | Self::UnknownBranch => Ok(Reason::new(
-                Cause::Refused,
-                format!("{ENDED}; its committed changes are not rolled back"),
-            )),
+            Self::Ended | Self::UnknownBranch => Ok(Reason::failed(format!(
+                "{ENDED}; its committed changes are not rolled back"
+            ))),
             Self::Leaked => Ok(Reason::failed(LEAKED)),
             Self::Unavailable(error) => Err(ResourceError::unavailable(error)),
         }

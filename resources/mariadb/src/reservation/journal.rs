@@ -17,7 +17,7 @@ use unanimo_participant::shared_journal::{
 use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 
-use super::report_if_ended;
+use super::refuse_if_ended;
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
 use crate::connections::failure::{
@@ -282,10 +282,7 @@ impl ReservationJournal {
                     self.database.journal().record_promise(&liveness, position),
                 ));
             }
-            Err(failure) => {
-                report_if_ended(self.database.names(), transaction, &failure);
-                failure.into_reason()?
-            }
+            Err(failure) => refuse_if_ended(self.database.names(), transaction, failure).into_reason()?,
         };
         self.database.roll_back(session, &rollback).await?;
         call.finish(None);

@@ -8,7 +8,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
 use unanimo_sql::BoxError;
 
 use super::cancelled_call::kill_if_cancelled;
-use super::{Reservation, Reservations, report_if_ended};
+use super::{Reservation, Reservations, refuse_if_ended};
 use crate::connections::failure::Failure;
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::hold_table;
@@ -54,10 +54,9 @@ impl<R: Reservation> ReservationStore for Reservations<R> {
                 let _ = database.roll_back(session, ROLLBACK).await;
                 return Err(ResourceError::unavailable(error));
             }
-            Err(failure) => {
-                report_if_ended(database.names(), hold.id.placeholder_transaction(), &failure);
-                failure.into_reason()?.into()
-            }
+            Err(failure) => refuse_if_ended(database.names(), hold.id.placeholder_transaction(), failure)
+                .into_reason()?
+                .into(),
         };
         database.roll_back(session, ROLLBACK).await?;
         Ok(vote)

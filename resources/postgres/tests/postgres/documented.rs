@@ -1,4 +1,5 @@
-//! The service of `docs/guides/postgres.md` at a real server.
+//! A service in the manual's short forms, `operation`, `start` and `serve`, at a real server. The package
+//! `tutorial` runs one in the long forms.
 
 use serde::Deserialize;
 use unanimo_client::Decision;
@@ -9,12 +10,8 @@ use crate::cluster::Shop;
 use crate::processes::submit_bytes;
 use crate::support::{World, connect, server_url};
 
-const PAGE: &str = include_str!("../../../../docs/guides/postgres.md");
-
-/// The order that the page shows.
 const LAMP: &str = r#"{"id": 7, "item": "lamp"}"#;
 
-/// The environment that the page's program expects in its container.
 struct Environment {
     coordinators: Vec<String>,
     address: String,
@@ -45,39 +42,6 @@ async fn program(environment: Environment) -> Result<(), Box<dyn std::error::Err
     let participant = Participant::start(options, orders).await?;
     let listener = tokio::net::TcpListener::bind(environment.address).await?;
     Ok(participant.serve(listener, std::future::pending::<()>()).await?)
-}
-
-#[test]
-fn the_documented_program_is_the_tested_one() {
-    let (_, program) = PAGE.split_once("#[derive(Deserialize)]").unwrap();
-    let mut program = program.split("```").next().unwrap().to_owned();
-    for (there, here) in [
-        ("#[tokio::main]", ""),
-        ("main()", "program(environment: Environment)"),
-        (
-            r#"["10.0.0.1:7101", "10.0.0.2:7101", "10.0.0.3:7101"]"#,
-            "environment.coordinators",
-        ),
-        (
-            r#"format!("{}:7200", std::env::var("POD_IP")?)"#,
-            "environment.address.clone()",
-        ),
-        (
-            r#"let options = options.with_credentials(Credentials::open("certificates/orders")?);"#,
-            "",
-        ),
-        (r#""demo""#, r#""shop""#),
-        (r#""postgres://orders:secret@db.example/shop""#, "environment.url"),
-        (r#""0.0.0.0:7200""#, "environment.address"),
-    ] {
-        assert!(program.contains(there), "{there}");
-        program = program.replace(there, here);
-    }
-    // Ignores differences in line breaks.
-    let words = |text: &str| text.replace([' ', '\n', ','], "");
-    let tested = words(include_str!("documented.rs"));
-    assert!(tested.contains(&words(&program)), "{program}");
-    assert!(PAGE.contains(LAMP));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -214,6 +214,23 @@ async fn neither_a_call_that_was_not_understood_nor_a_read_only_vote_is_an_answe
 }
 
 #[tokio::test]
+async fn a_refusal_that_does_not_await_a_call_is_not_final() {
+    let world = World::new();
+    let (outcome, _) = interact(&world.client, "k", async |transaction, _| {
+        let silent = tower::service_fn(|_: Request<()>| {
+            std::future::pending::<Result<Response<Body>, tonic::Status>>()
+        });
+        tokio::spawn(tower::Service::call(
+            &mut transaction.channel(silent),
+            Request::new(()),
+        ));
+        Ok(Vote::refuse("too slow"))
+    })
+    .await;
+    assert_eq!(summary(&outcome), "failed failed");
+}
+
+#[tokio::test]
 async fn a_defect_fails_the_call_and_leaves_the_key_to_a_later_one() {
     let world = World::new();
     let a = world.participant("a").await;
