@@ -92,6 +92,7 @@ impl Problem {
         }
     }
 
+    #[cfg(feature = "axum")]
     pub(super) fn into_http<B: Default + 'static>(self) -> Response<B> {
         let mut reply = Response::new(B::default());
         self.write_to(&mut reply);
