@@ -21,6 +21,10 @@ use crate::shop::{self, Shop};
 /// processes.
 const IN_FLIGHT: usize = 50;
 
+/// The payment service may learn the decision before this service does. This error makes a consumer retry the
+/// message.
+const NOT_COMMITTED: &str = "the order is not committed here yet";
+
 /// The settings of a process.
 #[derive(Debug, clap::Args)]
 pub struct OrderServiceSettings {
@@ -72,7 +76,17 @@ pub async fn record(sql: &mut Sql, order: Option<Order>) -> Result<Vote, BoxErro
     Ok(Vote::Yes)
 }
 
-/// Handles the messages about received payments.
+/// Notes that an order is paid. This has a consumer of its own: in the mailer's transaction, the note would be
+/// rolled back for as long as the mail service is down.
+async fn note_payment(sql: &mut PostgresConnection, received: Message) -> Result<(), BoxError> {
+    let note = "update orders set paid = $2 where id = $1";
+    match sql.execute(note, &[&received.key, &received.time]).await? {
+        0 => Err(NOT_COMMITTED.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Sends a mail for each received payment.
 #[derive(Clone)]
 struct Mailer {
     http: HttpClient,
@@ -83,9 +97,7 @@ impl Mailer {
     async fn send_mail(self, sql: &mut PostgresConnection, received: Message) -> Result<(), BoxError> {
         let find = "select customer, item, quantity from orders where id = $1";
         let order = sql.query_opt(find, &[&received.key]).await?;
-        // The payment service may learn the decision before this service does. The error makes the consumer
-        // retry the message.
-        let order = order.ok_or("the order is not committed here yet")?;
+        let order = order.ok_or(NOT_COMMITTED)?;
         let (customer, item, quantity): (String, String, i32) = (order.get(0), order.get(1), order.get(2));
         let mail = json!({
             "customer": customer,
@@ -94,6 +106,7 @@ impl Mailer {
         // The message's key is the id of the order's transaction. If the process crashes before the local
         // commit, the call is retried with the same key.
         self.http.call(&self.mails, &received.key, &mail).await?;
+        // Also notes the payment, so that no order is shown as mailed and unpaid.
         let note = "update orders set paid = $2, mailed = clock_timestamp() where id = $1";
         sql.execute(note, &[&received.key, &received.time]).await?;
         Ok(())
@@ -131,6 +144,8 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
         http: HttpClient::default(),
         mails: settings.mails,
     };
+    let subscriber = NatsSubscriber::new(options.clone(), RECEIVED, "bookkeeper");
+    let bookkeeper = Consumer::new(Inbox::new("bookkeeper"), subscriber, database.clone());
     let subscriber = NatsSubscriber::new(options, RECEIVED, "mailer");
     let consumer = Consumer::new(Inbox::new("mailer"), subscriber, database);
     let handler =
@@ -138,6 +153,7 @@ pub async fn run(settings: OrderServiceSettings) -> Result<(), BoxError> {
     tokio::select! {
         served = participant.wait() => served?,
         served = axum::serve(customers, router) => served?,
+        () = bookkeeper.run_in_transaction(note_payment, pending()) => {}
         () = consumer.run_in_transaction(handler, pending()) => {}
     }
     Ok(())

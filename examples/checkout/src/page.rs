@@ -67,7 +67,8 @@ pub fn order(id: &str, progress: &Progress) -> String {
     ];
     let step = |(name, time, what): (&str, Option<&String>, &str)| match time {
         Some(time) => format!("<li class=\"done\"><h2>{name} <time>{time} UTC</time></h2><p>{what}</p></li>"),
-        None => format!("<li><h2>{name}: not yet</h2></li>"),
+        // The step may have happened, and its message may still be on its way.
+        None => format!("<li><h2>{name}: not confirmed yet</h2></li>"),
     };
     let steps: String = steps.map(step).concat();
     let (customer, item) = (escape(&progress.customer), escape(&progress.item));

@@ -41,13 +41,15 @@ impl Reservation for Stock {
     type Operation = Request;
 
     async fn reserve(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<Vote, BoxError> {
-        let take = "update stock set free = free - ? where item = ? and free >= ?";
-        sql.exec_drop(take, (goods.quantity, &goods.item, goods.quantity))
-            .await?;
-        Ok(match sql.affected_rows() {
-            0 => Vote::no("sold out"),
-            _ => Vote::Yes,
-        })
+        let count = "select free from stock where item = ? for update";
+        let free: u32 = sql.exec_first(count, (&goods.item,)).await?.unwrap_or(0);
+        if free < goods.quantity {
+            // Not "sold out": a smaller order may succeed, and goods come back if the order that holds them aborts.
+            return Ok(Vote::no(format!("{free} available, {} ordered", goods.quantity)));
+        }
+        let take = "update stock set free = free - ? where item = ?";
+        sql.exec_drop(take, (goods.quantity, &goods.item)).await?;
+        Ok(Vote::Yes)
     }
 
     async fn confirm(&self, sql: &mut Sql, Request::Take(goods): &Request) -> Result<(), BoxError> {

@@ -4,6 +4,7 @@
 
 mod browser;
 mod price_list;
+mod truth;
 
 use std::process::{Command, Stdio};
 

@@ -196,6 +196,12 @@ impl Deployment {
         })
     }
 
+    /// Kills one of the example's own services, and leaves it down.
+    pub async fn kill(&mut self, service: Process) -> Result<(), BoxError> {
+        self.wait_until_started().await?;
+        Ok(block_in_place(|| self.cluster.kill(service))?)
+    }
+
     /// Restarts the shop without the idempotency layer.
     pub async fn remove_keys(&mut self) -> Result<(), BoxError> {
         self.with_keys = false;
