@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use unanimo_coordinator::{
     ANY_NODE, CertCommand, ConfigCommand, MessagesCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
 };
-use unanimo_core::{Address, TransactionId};
+use unanimo_core::{Address, IdempotencyKey, TransactionId};
 
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -83,10 +83,15 @@ pub(crate) enum Command {
     /// List the transactions that have not ended, the oldest first. The exit code is 3 if the list may be
     /// incomplete: the limit was reached, the listing timed out, or there is no leader.
     Transactions(TransactionsArguments),
-    /// Show what a transaction waits for, and the remedy.
+    /// Show a transaction's decision or what it waits for, and the remedy.
     Why {
         /// The transaction.
-        id: TransactionId,
+        #[arg(required_unless_present = "key")]
+        id: Option<TransactionId>,
+        /// Instead of an id: the latest transaction under this idempotency key, for each client that has used
+        /// it.
+        #[arg(long, conflicts_with = "id")]
+        key: Option<IdempotencyKey>,
         /// Any node, as host:port.
         #[arg(long, default_value = ANY_NODE)]
         node: String,

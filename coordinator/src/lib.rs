@@ -57,6 +57,7 @@
 //! Comments cite the rules of the protocol as R1 to R14. `docs/internals/protocol.md` states them.
 
 mod audit_log;
+mod census;
 mod cluster;
 mod commands;
 mod config;

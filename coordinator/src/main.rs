@@ -194,13 +194,20 @@ async fn execute(
             page.serve(ended).await;
         }
         Command::Transactions(arguments) => return list_transactions(&identity, arguments).await,
-        Command::Why { id, node, json } => {
-            let explanation = identity.cluster(node).await?.why(id).await?;
-            print(&if json {
-                explanation.json()
-            } else {
-                explanation.text()
-            })?;
+        Command::Why { id, key, node, json } => {
+            let cluster = identity.cluster(node).await?;
+            let explanations = match (id, key) {
+                (Some(id), _) => vec![cluster.why(id).await?],
+                (None, Some(key)) => cluster.why_key(&key).await?,
+                (None, None) => unreachable!("the command line requires an id or a key"),
+            };
+            for explanation in explanations {
+                print(&if json {
+                    explanation.json()
+                } else {
+                    explanation.text()
+                })?;
+            }
         }
         Command::Abort { id, reason, node } => {
             print(&identity.cluster(node).await?.abort(id, reason).await?)?;

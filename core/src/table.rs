@@ -62,8 +62,9 @@ use crate::mutants::{self, Mutant};
 use crate::{AbortReason, Decision, Members, ParticipantId, Timestamp, TransactionId};
 
 pub use audit::{AUDIT_TRAIL_LENGTH, AuditEntry, AuditId, CommandOutcome};
+pub use binding::find_binding;
 pub use binding::{HolderId, KeyBinding, KeySlot};
-pub(crate) use binding::{Lookup, find_binding, look_up, may_pass_key};
+pub(crate) use binding::{Lookup, look_up, may_pass_key};
 pub use command::{Change, Command, CommandResult, Proposal};
 pub use identity::{ClusterIdentity, IdentityError, Predecessors};
 pub use record::{DecisionRecord, Horizon, Witness};

@@ -83,6 +83,11 @@ pub enum OperatorError {
     /// The transaction could not be aborted, because all members had prepared and it is committed.
     #[error("transaction {0} was not aborted: all members had prepared, and it is committed")]
     Committed(TransactionId),
+    /// The leader has no transaction under the key.
+    #[error(
+        "no transaction is retained under this key: it was never used, or its retention window has passed"
+    )]
+    UnusedKey,
     /// The node refused or did not answer.
     #[error("{address}: {message}")]
     Refused {
@@ -266,10 +271,18 @@ impl Operator {
     /// The audit trail as this node knows it, oldest command first. Each command is one line of text or, with
     /// `json`, one JSON object.
     pub async fn audit_trail(&self, json: bool) -> Result<String, OperatorError> {
+        let line = if json { audit_json } else { audit_line };
+        Ok(self.audit_entries().await?.iter().map(line).collect())
+    }
+
+    pub(super) async fn audit_entries(&self) -> Result<Vec<v1::AuditEntry>, OperatorError> {
         let request = v1::GetAuditTrailRequest::default();
         let trail = self.call(async |mut node| node.get_audit_trail(request).await);
-        let line = if json { audit_json } else { audit_line };
-        Ok(trail.await?.entries.iter().map(line).collect())
+        Ok(trail.await?.entries)
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
     }
 
     /// Hands leadership to another voter.

@@ -4,12 +4,13 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use unanimo_core::Timestamp;
 use unanimo_core::table::Level;
 use unanimo_proto::v1;
 use unanimo_proto::v1::get_status_reply::Role;
-use unanimo_proto::v1::participant_status::Health;
+
+use super::participant_state::describe_participant;
 
 /// Protections, each with the lowest level that provides it.
 const PROTECTIONS: &[(Level, &str)] = &[
@@ -94,21 +95,13 @@ pub(super) fn describe(status: &v1::GetStatusReply) -> String {
         let _ = writeln!(text, "member       {} at {} ({kind})", node.node, node.address);
     }
     for known in &status.participants {
-        let _ = writeln!(text, "{}", describe_participant(known));
+        let _ = writeln!(
+            text,
+            "{}",
+            describe_participant(known, status.ready.then_some(status))
+        );
     }
     text
-}
-
-pub(super) fn describe_participant(known: &v1::ParticipantStatus) -> String {
-    format!(
-        "participant  {} at {} (start {}, journal {}){}{}",
-        known.participant,
-        known.address,
-        known.generation,
-        known.position,
-        describe_failing_addresses(known),
-        describe_health(known)
-    )
 }
 
 /// `leads` is true for the cluster's active leader, and false for an elected node that has yet to take over
@@ -123,34 +116,6 @@ pub(super) fn describe_role(status: &v1::GetStatusReply, leads: bool) -> &'stati
         Role::Stopped => "stopped",
         Role::Unspecified => "unknown",
     }
-}
-
-fn describe_failing_addresses(known: &v1::ParticipantStatus) -> String {
-    match known.failing_addresses.as_slice() {
-        [] => String::new(),
-        failing => format!(", not called at {}", failing.join(", ")),
-    }
-}
-
-/// Empty if the node has not called the participant.
-fn describe_health(known: &v1::ParticipantStatus) -> String {
-    let fails = match known.health() {
-        Health::Unspecified => return String::new(),
-        Health::Answering => return ", answering".to_owned(),
-        Health::Unavailable => "unavailable",
-        Health::Errors => "replies with errors",
-        Health::FaultyReplies => "breaks the protocol",
-        Health::NoVote => "does not vote in time",
-    };
-    let since = Duration::from_secs(known.since_ms / 1000);
-    let waiting = match known.overdue_votes {
-        0 => String::new(),
-        count => format!(
-            ", {} for its vote",
-            format_count(count, "transaction waits", "transactions wait")
-        ),
-    };
-    format!(", {fails} for {since:?}{waiting}: {}", known.last_error)
 }
 
 fn describe_security(text: &mut String, status: &v1::GetStatusReply) {
@@ -213,6 +178,20 @@ pub(super) fn format_count(count: u64, one: &str, many: &str) -> String {
     format!("{count} {noun}")
 }
 
+/// A time for people, rounded down: to tenths of a second (at least 100 ms) below ten seconds, and to two units
+/// from a minute on, such as `3h 20m`.
+pub(super) fn format_age(ms: u64) -> String {
+    let seconds = ms / 1000;
+    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    match seconds {
+        0..10 => format!("{:?}", Duration::from_millis(ms.max(100) / 100 * 100)),
+        10..60 => format!("{seconds}s"),
+        60..3600 => format!("{minutes}m {}s", seconds % 60),
+        3600..86_400 => format!("{hours}h {}m", minutes % 60),
+        _ => format!("{}d {}h", hours / 24, hours % 24),
+    }
+}
+
 /// How many of all nodes or voters answer, such as `2 of 3 nodes answer`.
 pub(super) fn answering(answering: usize, all: usize, noun: &str) -> String {
     let plural = if all == 1 { "" } else { "s" };
@@ -239,16 +218,19 @@ pub(super) fn audit_line(entry: &v1::AuditEntry) -> String {
 
 /// A line of `unanimo audit --json`.
 pub(super) fn audit_json(entry: &v1::AuditEntry) -> String {
+    format!("{}\n", audit_object(entry))
+}
+
+pub(crate) fn audit_object(entry: &v1::AuditEntry) -> Value {
     let result = if entry.failure.is_none() { "done" } else { "failed" };
-    let object = json!({
+    json!({
         "time_unix_ms": entry.time_unix_ms,
         "caller": entry.caller,
         "node": entry.node,
         "command": entry.command,
         "result": result,
         "error": entry.failure,
-    });
-    format!("{object}\n")
+    })
 }
 
 #[cfg(test)]
@@ -278,6 +260,12 @@ mod tests {
             ..Default::default()
         });
         assert!(text.contains("remembers    60 s"), "{text}");
+    }
+
+    #[test]
+    fn long_ages_have_larger_units() {
+        let ages = [0, 2_345, 59_999, 125_000, 12_000_000, 200_000_000].map(format_age);
+        assert_eq!(ages, ["100ms", "2.3s", "59s", "2m 5s", "3h 20m", "2d 7h"]);
     }
 
     #[test]

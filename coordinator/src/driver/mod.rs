@@ -65,7 +65,6 @@ use tokio_util::task::TaskTracker;
 use unanimo_core::coordinator::IdClocks;
 use unanimo_core::table::Horizon;
 use unanimo_core::{ClusterId, ParticipantId};
-use unanimo_proto::v1::DecisionSample;
 use unanimo_transport::{Clock, Connector};
 
 use crate::config::{LimitsConfig, LiveLimits, RetentionConfig};
@@ -105,6 +104,7 @@ struct RequestState {
     versions: ParticipantVersions,
     backups: Backups,
     auditor: Auditor,
+    elections: operators::Elections,
     /// Counts the answers that wait for members to apply a commit.
     waiting_answers: TaskTracker,
 }
@@ -133,6 +133,7 @@ impl Driver {
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
             auditor: Auditor::new(),
+            elections: operators::Elections::default(),
             waiting_answers: TaskTracker::new(),
         });
         Self { shared, requests }
@@ -171,11 +172,6 @@ impl Driver {
     /// The addresses of a participant that get no calls, because they fail while others answer.
     pub(crate) fn failing_addresses(&self, participant: &ParticipantId) -> Vec<String> {
         self.shared.participants.failing_addresses(participant)
-    }
-
-    /// The decisions of this leader in the last minutes, oldest first.
-    pub(crate) fn recent_decisions(&self) -> Vec<DecisionSample> {
-        self.shared.recent_decisions.ended(self.shared.time.wall_clock())
     }
 
     pub(crate) fn limits(&self) -> LimitsConfig {

@@ -70,10 +70,18 @@ impl Driver {
         let result = self.shared.table.propose(command).await?;
         if let RegistrationReply::LaterPosition(position) = RegistrationReply::of(purpose, &offered, &result)
         {
+            self.shared
+                .participants
+                .activity
+                .record_registration(&participant);
             return Ok(Some(position));
         }
         match result {
             CommandResult::Registered => {
+                self.shared
+                    .participants
+                    .activity
+                    .record_registration(&participant);
                 self.shared
                     .participants
                     .drop_stale_connections(&participant, &offered.addresses);

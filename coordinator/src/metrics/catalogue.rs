@@ -2,6 +2,7 @@
 //! and a test compares the two.
 
 use metrics::{Unit, counter, gauge, histogram};
+use unanimo_core::Cause;
 use unanimo_proto::ErrorReason;
 
 use super::events::{Alarm, Call, IgnoredReply, InquiryResult, Reply};
@@ -41,6 +42,7 @@ pub(super) const WATERMARK_AGE: &str = "unanimo_coordinator_watermark_age_second
 pub(super) const CLUSTER_TIME_STILL: &str = "unanimo_coordinator_cluster_time_still_seconds";
 pub(super) const FORGOTTEN: &str = "unanimo_coordinator_forgotten_total";
 pub(super) const ALARMS: &str = "unanimo_coordinator_alarms_total";
+pub(super) const PARTICIPANT_ABORTS: &str = "unanimo_coordinator_participant_aborts_total";
 pub(super) const PARTICIPANT_FAILING: &str = "unanimo_coordinator_participant_failing";
 pub(super) const ADDRESSES_FAILING: &str = "unanimo_coordinator_participant_addresses_failing";
 pub(crate) const VOTE_TIME: &str = "unanimo_coordinator_participant_vote_seconds";
@@ -72,14 +74,20 @@ const fn metric(name: &'static str, kind: MetricKind, unit: Unit, meaning: &'sta
     }
 }
 
-const ALL: [Metric; 38] = {
+const ALL: [Metric; 39] = {
     use MetricKind::{Counter, Gauge, Histogram};
     [
         metric(
             TRANSACTIONS,
             Counter,
             Unit::Count,
-            "Decisions that this node recorded as the leader, by outcome and reason.",
+            "Decisions that this node recorded as the leader, by outcome, reason and cause.",
+        ),
+        metric(
+            PARTICIPANT_ABORTS,
+            Counter,
+            Unit::Count,
+            "Aborts that this node recorded because of the participant's No or missing vote, by cause.",
         ),
         metric(
             DECISION_TIME,
@@ -306,13 +314,12 @@ const ALL: [Metric; 38] = {
     ]
 };
 
-/// The outcome and reason labels of all transactions.
-const OUTCOMES: [(&str, &str); 5] = [
-    ("committed", "none"),
-    ("aborted", "voted_no"),
-    ("aborted", "deadline_passed"),
-    ("aborted", "requested"),
-    ("aborted", "presumed"),
+/// The outcome, reason and cause labels of all transactions but those with a No, which may have any cause.
+const OUTCOMES: [(&str, &str, &str); 4] = [
+    ("committed", "none", "none"),
+    ("aborted", "deadline_passed", "deadline"),
+    ("aborted", "requested", "requested"),
+    ("aborted", "presumed", "other_request"),
 ];
 
 /// Describes all metrics to the recorder and sets them to zero, because a rate query misses the first event
@@ -331,9 +338,11 @@ pub(crate) fn describe() {
             MetricKind::Histogram => metrics::describe_histogram!(name, unit, meaning),
         }
     }
-    for (outcome, reason) in OUTCOMES {
-        counter!(TRANSACTIONS, "outcome" => outcome, "reason" => reason).absolute(0);
+    let voted_no = Cause::ALL.map(|cause| ("aborted", "voted_no", cause.name()));
+    for (outcome, reason, cause) in OUTCOMES.into_iter().chain(voted_no) {
+        counter!(TRANSACTIONS, "outcome" => outcome, "reason" => reason, "cause" => cause).absolute(0);
     }
+    counter!(PARTICIPANT_ABORTS, "participant" => "", "cause" => Cause::Failed.name()).absolute(0);
     for outcome in ["committed", "aborted"] {
         let _ = histogram!(DECISION_TIME, "outcome" => outcome);
     }

@@ -11,7 +11,8 @@ use unanimo_transport::{Credentials, refused_connections};
 use super::catalogue::{
     ADDRESSES_FAILING, ADOPTED, ALARMS, CERTIFICATE_REMAINING, CERTIFICATE_RENEWAL, CONNECTIONS_REFUSED,
     DECISION_TIME, FORBIDDEN, FORGOTTEN, HANDSHAKES_FAILED, INQUIRIES, INQUIRY_CALLS, LEADER_CHANGES,
-    LOG_SYNC_TIME, PARTICIPANT_FAILING, REFUSALS, RELOADS_FAILED, REPLIES_REFUSED, TRANSACTIONS,
+    LOG_SYNC_TIME, PARTICIPANT_ABORTS, PARTICIPANT_FAILING, REFUSALS, RELOADS_FAILED, REPLIES_REFUSED,
+    TRANSACTIONS,
 };
 
 /// The calls of `unanimo.v1.Coordinator`.
@@ -121,7 +122,29 @@ pub(crate) fn count_decision(decision: &Decision) {
         Decision::Abort(AbortReason::Requested) => "requested",
         Decision::Abort(AbortReason::Presumed) => "presumed",
     };
-    counter!(TRANSACTIONS, "outcome" => decision.outcome(), "reason" => reason).increment(1);
+    let cause = match decision {
+        Decision::Commit => "none",
+        Decision::Abort(why) => {
+            for participant in aborting_members(why) {
+                let participant = participant.to_string();
+                counter!(PARTICIPANT_ABORTS, "participant" => participant, "cause" => why.cause().name())
+                    .increment(1);
+            }
+            why.cause().name()
+        }
+    };
+    counter!(TRANSACTIONS, "outcome" => decision.outcome(), "reason" => reason, "cause" => cause)
+        .increment(1);
+}
+
+/// The members to which an abort is attributed: the one that voted No, or those whose votes are missing.
+pub(crate) fn aborting_members(why: &AbortReason) -> impl Iterator<Item = &ParticipantId> {
+    let (voter, missing) = match why {
+        AbortReason::VotedNo { participant, .. } => (Some(participant), None),
+        AbortReason::DeadlinePassed { missing } => (None, Some(missing)),
+        AbortReason::Requested | AbortReason::Presumed => (None, None),
+    };
+    voter.into_iter().chain(missing.into_iter().flatten())
 }
 
 /// Records the time from the start of a transaction to its decision.

@@ -11,10 +11,10 @@ mod process;
 
 pub(crate) use catalogue::{VOTE_TIME, describe};
 pub(crate) use events::{
-    Alarm, Call, IgnoredReply, InquiryResult, Reply, count_adoption, count_alarm, count_decision,
-    count_forbidden, count_forgotten, count_ignored_replies, count_inquiries, count_leader_change,
-    count_refusal, count_refused_connections, count_tls, record_decision_time, record_log_sync,
-    set_address_failing, set_participant_failing,
+    Alarm, Call, IgnoredReply, InquiryResult, Reply, aborting_members, count_adoption, count_alarm,
+    count_decision, count_forbidden, count_forgotten, count_ignored_replies, count_inquiries,
+    count_leader_change, count_refusal, count_refused_connections, count_tls, record_decision_time,
+    record_log_sync, set_address_failing, set_participant_failing,
 };
 pub(crate) use gauges::{
     NodeGauges, ParticipantGauges, WaitingDecisions, set_peer_gauges, set_plain_text_accepted,

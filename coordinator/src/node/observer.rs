@@ -38,6 +38,7 @@ pub(super) async fn observe(
             leader.clone_from(&known);
         }
         readiness.borrow_and_update();
+        driver.note_leadership(known.as_ref());
         let status = replica.status();
         peers.update(&status, driver.is_ready());
         driver.expire_missed_votes();

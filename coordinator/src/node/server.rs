@@ -111,7 +111,11 @@ impl Services<'_> {
                 self.stopping,
             )));
         let mut routes = routes.routes().into_axum_router();
-        let page = NodePage::new(self.parts.connector.clone(), self.config.address());
+        let page = NodePage::new(
+            self.parts.connector.clone(),
+            self.config.address(),
+            driver.clone(),
+        );
         for path in NodePage::PATHS {
             routes = routes.route_service(path, page.clone());
         }

@@ -10,7 +10,7 @@ use thiserror::Error;
 use tokio::net::TcpListener;
 use unanimo_transport::{Acceptor, Connection, Connector};
 
-use super::{Page, not_found};
+use super::{AuditSource, Page, not_found};
 use crate::process::serve_request;
 
 /// Limit of open connections. A browser opens six.
@@ -54,7 +54,7 @@ impl LocalPage {
             address: listener.local_addr().map_err(to_error)?,
             listener,
             secret: format!("{:032x}", rand::random::<u128>()),
-            page: Page::new(connector, nodes),
+            page: Page::new(connector, nodes, AuditSource::Nodes),
         })
     }
 
@@ -88,7 +88,7 @@ async fn answer(connection: Connection, page: Arc<Page>, prefix: Arc<str>) {
         async move {
             let part = request.uri().path().strip_prefix(&*prefix);
             match part {
-                Some(part) => page.respond(part).await,
+                Some(part) => page.respond(part, request.uri().query()).await,
                 None => not_found("use the full address that `unanimo page` printed"),
             }
         }

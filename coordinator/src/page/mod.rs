@@ -11,6 +11,7 @@ mod decision_history;
 mod feed;
 mod local_page;
 mod node_page;
+mod section;
 
 use std::sync::Arc;
 
@@ -22,11 +23,13 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use unanimo_transport::Connector;
 
-use feed::Feed;
+use feed::{AuditSource, Feed};
 pub use local_page::{LocalPage, PageError};
 pub(crate) use node_page::NodePage;
 
 const DOCUMENT: &str = include_str!("page.html");
+const STYLE: &str = include_str!("page.css");
+const SCRIPT: &str = include_str!("page.js");
 /// Placeholder for the Content-Security-Policy nonce, which allows only the document's own script and styles.
 const NONCE: &str = "NONCE";
 
@@ -39,22 +42,32 @@ struct Page {
 
 impl Page {
     /// The page of the cluster that these nodes belong to.
-    fn new(connector: Arc<dyn Connector>, nodes: Vec<String>) -> Arc<Self> {
-        let feed = Feed::new(connector, nodes);
+    fn new(connector: Arc<dyn Connector>, nodes: Vec<String>, audit: AuditSource) -> Arc<Self> {
+        let feed = Feed::new(connector, nodes, audit);
         Arc::new(Self { feed })
     }
 
     /// The answer to a request for this part of the page.
-    async fn respond(&self, part: &str) -> Response<Full<Bytes>> {
-        match part {
-            "" => document(),
-            "data" => match self.feed.read().await {
-                Ok(data) => response(StatusCode::OK, "application/json", data),
-                Err(error) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, error),
+    async fn respond(&self, part: &str, query: Option<&str>) -> Response<Full<Bytes>> {
+        let data = match part {
+            "" => return document(),
+            "data" => self.feed.read().await,
+            "find" => match serde_urlencoded::from_str::<Search>(query.unwrap_or_default()) {
+                Ok(Search { text }) => self.feed.search(&text).await,
+                Err(_) => return response(StatusCode::BAD_REQUEST, TEXT, "give an id or a key as ?text="),
             },
-            _ => not_found("no such path; open the page itself"),
+            _ => return not_found("no such path; open the page itself"),
+        };
+        match data {
+            Ok(data) => response(StatusCode::OK, "application/json", data),
+            Err(error) => response(StatusCode::SERVICE_UNAVAILABLE, TEXT, error),
         }
     }
+}
+
+#[derive(serde::Deserialize)]
+struct Search {
+    text: String,
 }
 
 fn not_found(hint: &'static str) -> Response<Full<Bytes>> {
@@ -67,7 +80,10 @@ fn document() -> Response<Full<Bytes>> {
         "default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; connect-src 'self'; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'"
     );
-    let document = DOCUMENT.replace(NONCE, &nonce);
+    let document = DOCUMENT
+        .replace(NONCE, &nonce)
+        .replace("{style}", STYLE)
+        .replace("{script}", SCRIPT);
     let mut response = response(StatusCode::OK, "text/html; charset=utf-8", document);
     let policy = HeaderValue::try_from(policy);
     let policy =

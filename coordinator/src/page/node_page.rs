@@ -12,7 +12,8 @@ use hyper::body::Bytes;
 use tower::Service;
 use unanimo_transport::Connector;
 
-use super::{Page, TEXT, response};
+use super::{AuditSource, Page, TEXT, response};
+use crate::driver::Driver;
 
 /// The page as a service of a node. The server's access layer authenticates the caller.
 #[derive(Clone)]
@@ -22,13 +23,13 @@ pub(crate) struct NodePage {
 
 impl NodePage {
     /// The paths of the document, with and without the trailing slash, and of its data.
-    pub(crate) const PATHS: [&str; 3] = [Self::PATH, Self::WITHOUT_SLASH, "/page/data"];
+    pub(crate) const PATHS: [&str; 4] = [Self::PATH, Self::WITHOUT_SLASH, "/page/data", "/page/find"];
     const PATH: &str = "/page/";
     const WITHOUT_SLASH: &str = "/page";
 
     /// The page of the cluster that the node at this address belongs to.
-    pub(crate) fn new(connector: Arc<dyn Connector>, address: &str) -> Self {
-        let page = Page::new(connector, vec![address.to_owned()]);
+    pub(crate) fn new(connector: Arc<dyn Connector>, address: &str, driver: Driver) -> Self {
+        let page = Page::new(connector, vec![address.to_owned()], AuditSource::Table(driver));
         Self { page }
     }
 }
@@ -49,7 +50,8 @@ impl<Q> Service<Request<Q>> for NodePage {
             return Box::pin(async { Ok(redirect()) });
         }
         let part = path.strip_prefix(Self::PATH).unwrap_or(path).to_owned();
-        Box::pin(async move { Ok(page.respond(&part).await) })
+        let query = request.uri().query().map(str::to_owned);
+        Box::pin(async move { Ok(page.respond(&part, query.as_deref()).await) })
     }
 }
 

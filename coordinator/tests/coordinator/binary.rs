@@ -67,11 +67,11 @@ impl Processes {
         this
     }
 
-    fn file(&self, name: &str) -> PathBuf {
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    fn make_certificates(&self, arguments: &[&str]) {
+    pub(crate) fn make_certificates(&self, arguments: &[&str]) {
         let folder = self.file("certificates").display().to_string();
         let made = unanimo(&[&["cert"], arguments, &["--folder", &folder]].concat());
         assert!(made.status.success(), "{}", text(&made.stderr));

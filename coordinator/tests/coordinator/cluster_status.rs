@@ -246,7 +246,10 @@ async fn the_page_names_a_deadlock_as_unanimo_why_does() {
     let read_page = serve_page(vec![cluster.address(0)]).await;
     eventually("both transactions with their cause", async || {
         let data = read_page()?;
-        let causes = data["stuck"].as_array()?.iter().map(|stuck| &stuck["cause"]);
+        let causes = data["stuck"]["items"]
+            .as_array()?
+            .iter()
+            .map(|stuck| &stuck["cause"]);
         causes.eq(["deadlock", "deadlock"]).then_some(())
     })
     .await;

@@ -34,6 +34,8 @@ mod metrics;
 mod mutants;
 mod node_process;
 mod page;
+mod page_over_tls;
+mod page_under_faults;
 mod participant_health;
 mod paused_leader;
 mod process;

@@ -337,9 +337,12 @@ async fn transactions_are_counted_by_outcome_and_abort_reason() {
     let expected = [
         // A retry is not counted.
         once(&[]),
-        once(&["transactions_total{outcome=committed,reason=none}"]),
-        once(&["transactions_total{outcome=aborted,reason=voted_no}"]),
-        once(&["transactions_total{outcome=aborted,reason=requested}"]),
+        once(&["transactions_total{cause=none,outcome=committed,reason=none}"]),
+        once(&[
+            "transactions_total{cause=refused,outcome=aborted,reason=voted_no}",
+            "participant_aborts_total{cause=refused}",
+        ]),
+        once(&["transactions_total{cause=requested,outcome=aborted,reason=requested}"]),
     ];
     assert_eq!(deltas, expected);
 }

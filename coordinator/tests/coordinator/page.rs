@@ -1,11 +1,11 @@
 //! The web page that shows the cluster, in a real browser and at every node.
 //!
 //! To look at it, name a folder for screenshots:
-//! `UNANIMO_SCREENSHOTS=/tmp/page ./test -p unanimo-coordinator --test coordinator page::`
+//! `UNANIMO_SCREENSHOTS=/tmp/page ./test -p unanimo-coordinator --test coordinator page`
 
 use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,9 +29,9 @@ use crate::cluster::{
 use crate::process::get;
 
 /// `unanimo page`. Killed on drop.
-struct PageCommand {
+pub(crate) struct PageCommand {
     process: Child,
-    url: String,
+    pub(crate) url: String,
 }
 
 impl Drop for PageCommand {
@@ -42,8 +42,13 @@ impl Drop for PageCommand {
 }
 
 impl PageCommand {
-    fn start(cluster: &Processes, node: usize) -> Self {
-        let mut command = cluster.operator_command(&["page", &cluster.address(node)]);
+    /// `certificate` is the name of a folder that `unanimo cert` has made.
+    pub(crate) fn start(cluster: &Processes, node: usize, certificate: &str) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_unanimo"));
+        command
+            .arg("--certificates")
+            .arg(cluster.file("certificates").join(certificate));
+        command.args(["page", &cluster.address(node)]);
         command.stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = command.spawn().unwrap();
         let mut line = String::new();
@@ -52,6 +57,29 @@ impl PageCommand {
         let url = line.split(' ').next().unwrap().to_owned();
         Self { process, url }
     }
+}
+
+/// Takes screenshots if they are wanted.
+pub(crate) fn take_screenshots(browser: &mut Chromium, name: &str) {
+    if let Some(folder) = screenshot_folder() {
+        browser.take_screenshots(&folder, name);
+    }
+}
+
+/// Waits until the element with this id shows all of these texts.
+#[track_caller]
+pub(crate) fn until_shown(browser: &mut Chromium, id: &str, texts: &[&str]) {
+    let mut logged = String::new();
+    wait_until_blocking(&format!("{texts:?} in #{id}"), || {
+        let shown = browser.evaluate(&format!("$('{id}').checkVisibility() ? $('{id}').innerText : ''"));
+        let shown = shown.as_str().unwrap_or_default();
+        let is_shown = texts.iter().all(|text| shown.contains(text));
+        if !is_shown && shown != logged {
+            eprintln!("#{id}: {shown:?}");
+            shown.clone_into(&mut logged);
+        }
+        is_shown
+    });
 }
 
 /// The folder for screenshots, which are taken only if `UNANIMO_SCREENSHOTS` is set.
@@ -65,7 +93,7 @@ fn screenshot_folder() -> Option<PathBuf> {
 fn the_page_fails_over_and_reports_a_killed_leader() {
     let cluster = Processes::start_changed(SHORT_ELECTION_MS, |sample| sample);
     // The page learns the other nodes from the leader, which the test then kills.
-    let page = PageCommand::start(&cluster, cluster.leader());
+    let page = PageCommand::start(&cluster, cluster.leader(), "operator");
     let mut browser = Chromium::open(&page.url);
     let mut killed = None;
     wait_until_blocking("three nodes and their leader", || {
@@ -89,32 +117,35 @@ fn the_page_fails_over_and_reports_a_killed_leader() {
                 cluster.address(killed - 1)
             ))
     });
-    if let Some(folder) = screenshot_folder() {
-        browser.take_screenshots(&folder, "leader-killed");
-    }
+    take_screenshots(&mut browser, "leader-killed");
     drop(page);
     wait_until_blocking("the stale-data warning", || {
         let text = browser.text();
         text.contains("No update since") && text.contains("unanimo page does not answer: start it again")
     });
-    assert_eq!(
-        browser.evaluate(&format!("{announced}.startsWith('No update since')")),
-        true
-    );
+    assert_eq!(browser.evaluate(announced), "demo: unknown");
     assert_incomplete_statuses_render(&mut browser);
 }
 
-/// Renders incomplete statuses, which the page shows until its next refresh.
+/// Renders data that a cluster has only for a moment, or only with thousands of participants.
 fn assert_incomplete_statuses_render(browser: &mut Chromium) {
     let elected = "{ node: 1, answers: true, role: 'leader', applied_index: 4 }";
-    let behind = "{ node: 1, answers: true, role: 'leader', entries_behind: 1, in_flight: 0, completing: 0 }";
-    let status = format!(
-        "{{ cluster: 'demo', condition: 'healthy', leader: 1, nodes: [{behind}], participants: [], problems: [] }}"
-    );
-    let single = format!(
-        "render({{ status: {status}, participant_count: 1, stuck: [], stuck_is_complete: true, decisions: [] }})"
-    );
-    let (role, log, rest) = ("'#nodes .mark'", "'#nodes dd:nth-of-type(2)'", "'#rest'");
+    let behind = "{ node: 1, answers: true, role: 'leader', entries_behind: 1 }";
+    let participants =
+        |count| format!("showParticipants({{ status: {{ participants: [] }}, participant_count: {count} }})");
+    let waiting = |census, count| {
+        format!(
+            "showWaiting({{ status: {{ leader: 1, waiting_transactions: {census} }}, stuck_count: {count} }})"
+        )
+    };
+    // A leader has died in mid-interval.
+    let interval = "{ from_unix_ms: 0, seconds: 5, covered_ms: 2000, committed: 200, aborted: 0, median_us: 1, p99_us: 1 }";
+    let charts = |leader| {
+        format!(
+            "showCharts({{ decisions: [{interval}], now_unix_ms: 5000, status: {{ leader: {leader} }} }})"
+        )
+    };
+    let (role, log, rest) = ("#nodes .mark", "#nodes dd:nth-of-type(2)", "#rest");
     for (shown, element, text) in [
         (format!("showNodes([{elected}], 1)"), role, "leader"),
         (format!("showNodes([{elected}], 1)"), log, "up to date"),
@@ -124,35 +155,29 @@ fn assert_incomplete_statuses_render(browser: &mut Chromium) {
             role,
             "leader, not ready yet",
         ),
-        ("showParticipants([], 0)".to_owned(), rest, "None has registered."),
+        (format!("showNodes([{behind}], 1)"), log, "1 entry behind"),
+        (participants("0"), rest, "None has registered."),
+        (participants("null"), rest, "They could not be read."),
+        (participants("1"), rest, "1 other: unanimo status lists it."),
         (
-            "showParticipants([], null)".to_owned(),
-            rest,
-            "They could not be read.",
+            waiting("null", 0),
+            "#waiting",
+            "Unknown: they could not be counted.",
         ),
-        (single.clone(), log, "1 entry behind"),
-        (single.clone(), rest, "1 other: unanimo status lists it."),
+        (waiting("{ is_complete: false }", 0), "#waiting", "Counting."),
         (
-            single
-                .replace(behind, elected)
-                .replace("leader: 1", "leader: null"),
-            "'#summary'",
-            "1 of 1 node answers, no leader answers",
+            waiting("{ is_complete: false }", 7),
+            "#waiting",
+            "Waiting for two seconds or longer: at least 7.",
         ),
-        (
-            single,
-            "'#summary'",
-            "1 of 1 node answers, node 1 leads: 0 in flight, 0 completing",
-        ),
+        (charts("2"), "#rate .key", "100 committed0 abortedunknown"),
+        (charts("null"), "#rate .key", "committedabortedunknown"),
     ] {
-        let read = format!("{shown}; document.querySelector({element}).textContent");
+        let read = format!("{shown}; document.querySelector('{element}').textContent");
         assert_eq!(browser.evaluate(&read), text, "{shown}");
     }
-    for is_complete in [true, false] {
-        let shown = format!("showStuck({{ stuck: [], stuck_is_complete: {is_complete} }})");
-        let says_none = format!("{shown}; !document.querySelector('#none').hidden");
-        assert_eq!(browser.evaluate(&says_none), is_complete, "{shown}");
-    }
+    let alone = format!("summarize({{ leader: null, nodes: [{elected}] }})");
+    assert_eq!(browser.evaluate(&alone), "1 of 1 node answers, no leader answers");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,11 +207,9 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
     let samples = if screenshot_folder().is_some() { 8 } else { 1 };
     let drawn = format!("document.querySelectorAll('#rate [role=img] .first').length >= {samples}");
     wait_until_blocking("decisions in the chart", || browser.evaluate(&drawn) == true);
-    if let Some(folder) = screenshot_folder() {
-        browser.take_screenshots(&folder, "healthy");
-    }
+    take_screenshots(&mut browser, "healthy");
 
-    let session = "<b>psql</b>, process 4711";
+    let session = "<b>psql</b>, `process` 4711";
     south.change(|south| {
         south.vote = None;
         south.branch = Some(v1::BranchStatus {
@@ -213,11 +236,10 @@ async fn a_transaction_that_waits_is_shown_with_its_cause() {
         let text = browser.text();
         // The page must escape the HTML in the session's name, because a participant could otherwise inject a
         // script.
-        text.contains(&t.to_string()) && text.contains(&format!("waits for a lock that {session} holds"))
+        text.contains(&format!("{t}\tbank-south\t{session}"))
+            && text.contains(&format!("waits for a lock that {session} holds"))
     });
-    if let Some(folder) = screenshot_folder() {
-        browser.take_screenshots(&folder, "stuck");
-    }
+    take_screenshots(&mut browser, "stuck");
     south.change(|south| south.vote = Some(Vote::Yes));
     submitted.await.unwrap();
     wait_until_blocking("an empty list of stuck transactions", || {
@@ -271,7 +293,7 @@ async fn every_node_serves_the_page_to_operators_only() {
         })
         .await;
 
-        for path in ["/page/", "/page/data"] {
+        for path in ["/page/", "/page/data", "/page/find?text=key"] {
             let refused = ask(&client, &address, || get_request(path)).await;
             assert_eq!(refused.status(), StatusCode::FORBIDDEN);
         }

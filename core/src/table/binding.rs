@@ -176,7 +176,7 @@ fn is_free<V: View>(view: &V, binding: &KeyBinding) -> Result<bool, V::Error> {
 }
 
 /// The bindings that a caller without a request may mean by a key. Only a caller without TLS can have several.
-pub(crate) fn find_binding<V: View>(
+pub fn find_binding<V: View>(
     view: &V,
     key: &IdempotencyKey,
     client: Option<&ClientId>,

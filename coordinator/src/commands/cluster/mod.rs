@@ -5,11 +5,13 @@ mod leadership;
 mod lock_chain;
 mod overview;
 mod revocation;
+mod search;
 mod status;
 mod status_output;
 mod transactions;
 mod upgrade;
 mod view;
+mod waits;
 mod why;
 
 use std::sync::Arc;
@@ -18,10 +20,11 @@ use unanimo_transport::{Connector, TcpConnector};
 
 use super::operator::{Operator, OperatorError};
 use leadership::NoLeader;
-pub(crate) use overview::ParticipantCache;
+pub(crate) use overview::{Overview, ParticipantCache};
 pub use status::{ClusterCondition, ClusterStatus};
 pub use transactions::{TransactionList, TransactionQuery};
-use view::{ClusterView, SharedChannels};
+pub(crate) use view::SharedChannels;
+use view::{ANSWER_TIMEOUT, ClusterView};
 pub use why::Explanation;
 
 /// Calls all nodes of a cluster on behalf of an operator.
@@ -57,6 +60,7 @@ impl ClusterOperator {
     }
 
     async fn view(&self) -> Result<ClusterView, OperatorError> {
-        ClusterView::collect(SharedChannels::new(Arc::clone(&self.connector)), &self.nodes).await
+        let connections = SharedChannels::new(Arc::clone(&self.connector));
+        ClusterView::collect(connections, &self.nodes, ANSWER_TIMEOUT).await
     }
 }

@@ -3,19 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use unanimo_proto::v1::{self, participant_status::Health};
+use unanimo_proto::v1;
 
 use super::leadership::NoLeader;
-use super::transactions::{TransactionQuery, awaited, read, round_for_display};
+use super::transactions::READ_TIMEOUT;
 use super::view::{ClusterView, NodeView};
+use super::waits::{self, read_census};
 use super::{ClusterOperator, OperatorError};
+use crate::commands::participant_state::ParticipantState;
 use crate::commands::text::format_count;
 
-/// A transaction that waits longer than this needs attention. Participants report stuck branches after the
-/// same time.
-pub(super) const LONG_WAIT: Duration = Duration::from_secs(10);
-/// Waiting transactions are counted up to this number.
-const MAX_WAITING: usize = 1000;
 /// A node that lags by more entries than this needs attention. Under load a few hundred entries are in
 /// flight.
 const FAR_BEHIND: u64 = 10_000;
@@ -40,18 +37,9 @@ pub struct ClusterStatus {
     pub(super) view: ClusterView,
     pub(super) participants: Vec<v1::ParticipantStatus>,
     /// None without a leader, or if the call failed.
-    pub(super) waiting: Option<LongWaits>,
+    pub(super) waiting: Option<v1::Census>,
     /// Errors that leave this status incomplete.
     pub(super) gaps: Vec<String>,
-}
-
-/// The transactions that have waited for longer than [`LONG_WAIT`].
-pub(super) struct LongWaits {
-    pub(super) count: usize,
-    /// False if a limit or a timeout has cut off the count.
-    pub(super) is_complete: bool,
-    pub(super) oldest: Duration,
-    pub(super) by_participant: BTreeMap<String, usize>,
 }
 
 impl ClusterCondition {
@@ -77,21 +65,37 @@ impl ClusterOperator {
     /// Asks all nodes for their status, and the leader for the participants.
     pub async fn status(&self) -> Result<ClusterStatus, OperatorError> {
         let view = self.view().await?;
-        let participants = self.participants(&view).await;
-        Ok(self.status_with(view, participants).await)
+        let participants = view.participants().await;
+        let waiting = view.census(READ_TIMEOUT).await;
+        Ok(ClusterStatus::new(view, participants, waiting))
+    }
+}
+
+impl ClusterView {
+    /// The participants, read from the leader or, without one, from any node.
+    pub(super) async fn participants(&self) -> Result<Vec<v1::ParticipantStatus>, OperatorError> {
+        match self.source() {
+            Some(node) => self.operator(node)?.participants().await,
+            None => Ok(Vec::new()),
+        }
     }
 
-    /// Builds the status from `view` and `participants`, and asks the leader for waiting transactions. Errors
-    /// are recorded in `gaps`.
-    pub(super) async fn status_with(
-        &self,
+    /// The waiting transactions, as far as the leader has counted them after `patience`. None without a leader.
+    pub(super) async fn census(&self, patience: Duration) -> Result<Option<v1::Census>, OperatorError> {
+        match self.leader() {
+            Some(leader) => read_census(&self.operator(leader)?, patience).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+impl ClusterStatus {
+    /// Errors are recorded in `gaps`.
+    pub(super) fn new(
         view: ClusterView,
         participants: Result<Vec<v1::ParticipantStatus>, OperatorError>,
-    ) -> ClusterStatus {
-        let waiting = match view.leader() {
-            Some(leader) => Self::waiting(&view, leader).await.map(Some),
-            None => Ok(None),
-        };
+        waiting: Result<Option<v1::Census>, OperatorError>,
+    ) -> Self {
         // A node may fail between two calls, and operators still need the rest of the status.
         let mut gaps = Vec::new();
         let participants = participants.unwrap_or_else(|error| {
@@ -102,44 +106,13 @@ impl ClusterOperator {
             gaps.push(error.to_string());
             None
         });
-        ClusterStatus {
+        gaps.dedup();
+        Self {
             view,
             participants,
             waiting,
             gaps,
         }
-    }
-
-    /// The participants, read from the leader or, without one, from any node.
-    pub(super) async fn participants(
-        &self,
-        view: &ClusterView,
-    ) -> Result<Vec<v1::ParticipantStatus>, OperatorError> {
-        let any = || view.answering().next().map(|(node, _)| node);
-        match view.leader().or_else(any) {
-            Some(node) => view.operator(node)?.participants().await,
-            None => Ok(Vec::new()),
-        }
-    }
-
-    async fn waiting(view: &ClusterView, leader: &NodeView) -> Result<LongWaits, OperatorError> {
-        let query = TransactionQuery {
-            participant: None,
-            older_than: LONG_WAIT,
-            limit: MAX_WAITING,
-        };
-        let list = read(&view.operator(leader)?, &query).await?;
-        let mut by_participant = BTreeMap::new();
-        for participant in list.transactions.iter().flat_map(awaited) {
-            *by_participant.entry(participant.to_owned()).or_default() += 1;
-        }
-        let oldest = list.transactions.iter().map(|known| known.since_ms).max();
-        Ok(LongWaits {
-            count: list.transactions.len(),
-            is_complete: list.is_complete(),
-            oldest: round_for_display(oldest.unwrap_or_default()),
-            by_participant,
-        })
     }
 }
 
@@ -162,6 +135,22 @@ impl ClusterStatus {
 
     /// The problems that need attention, each with its remedy.
     pub(super) fn problems(&self) -> Vec<String> {
+        self.problems_with(self.participant_problems())
+    }
+
+    pub(super) fn state(&self, known: &v1::ParticipantStatus) -> ParticipantState {
+        ParticipantState::of(known, self.view.leader_status())
+    }
+
+    pub(super) fn participant_problems(&self) -> Vec<String> {
+        let participants = self.participants.iter();
+        participants
+            .filter_map(|known| self.state(known).problem(known))
+            .collect()
+    }
+
+    /// All problems, with these for the participants.
+    pub(super) fn problems_with(&self, of_participants: Vec<String>) -> Vec<String> {
         let mut problems = Vec::new();
         if let Some(why) = NoLeader::of(&self.view) {
             problems.push(format!("{why}: {}", why.remedy()));
@@ -181,20 +170,8 @@ impl ClusterStatus {
                 node.id, node.address
             ));
         }
-        for known in &self.participants {
-            if !matches!(known.health(), Health::Unspecified | Health::Answering) {
-                problems.push(format!(
-                    "participant {} fails: {}",
-                    known.participant, known.last_error
-                ));
-            }
-        }
-        if let Some(waiting) = self.waiting.as_ref().filter(|waiting| waiting.count > 0) {
-            problems.push(format!(
-                "{}. `unanimo transactions --stuck` lists them, and `unanimo why ID` names the cause",
-                waiting.describe()
-            ));
-        }
+        problems.extend(of_participants);
+        problems.extend(self.waiting.as_ref().and_then(waits::problem));
         problems
     }
 
@@ -287,16 +264,6 @@ impl ClusterStatus {
             (Some(clock_offset), Some(median)) => clock_offset - median,
             _ => 0,
         }
-    }
-}
-
-impl LongWaits {
-    fn describe(&self) -> String {
-        let more = if self.is_complete { "" } else { "at least " };
-        let Self { count, oldest, .. } = self;
-        format!(
-            "transactions that have waited for over {LONG_WAIT:?}: {more}{count}, the oldest for {oldest:?}"
-        )
     }
 }
 

@@ -6,12 +6,18 @@ use serde_json::{Value, json};
 use unanimo_proto::v1;
 use unanimo_proto::v1::participant_status::Health;
 
-use super::status::{ClusterStatus, LONG_WAIT, gibibytes};
+use super::status::{ClusterStatus, gibibytes};
 use super::upgrade::describe_version;
 use super::view::NodeView;
-use crate::commands::text::{
-    answering, describe_participant, describe_role, describe_settings, format_count,
-};
+use super::waits;
+use crate::census::LONG_WAIT;
+use crate::commands::participant_state::{ParticipantState, describe_participant, last_contact_ms, trouble};
+use crate::commands::text::{answering, describe_role, describe_settings, format_age, format_count};
+
+/// The leader counts the outcomes of participants for this long.
+const OUTCOMES_MS: u64 = 300_000;
+/// How many elections the text has. JSON has all that the nodes remember.
+const ELECTIONS: usize = 3;
 
 impl ClusterStatus {
     /// As text, for people.
@@ -27,11 +33,11 @@ impl ClusterStatus {
                 answering(self.view.answering().count(), self.view.nodes.len(), "node")
             );
             describe_settings(&mut text, status);
-            let _ = writeln!(
-                text,
-                "running      {} in flight, {} completing",
-                status.in_flight, status.completing
-            );
+            let running = match self.view.leader() {
+                Some(_) => format!("{} in flight, {} completing", status.in_flight, status.completing),
+                None => ParticipantState::Unknown.words().to_owned(),
+            };
+            let _ = writeln!(text, "running      {running}");
         }
         for node in &self.view.nodes {
             let _ = writeln!(
@@ -54,16 +60,33 @@ impl ClusterStatus {
                 plain_text_nodes.join(", ")
             );
         }
+        for election in self.view.elections().iter().take(ELECTIONS) {
+            let v1::Election {
+                term,
+                leader,
+                seen_ms,
+            } = election;
+            let seen = format_age(*seen_ms);
+            let _ = writeln!(
+                text,
+                "election     node {leader} in term {term}, first seen {seen} ago"
+            );
+        }
         for known in &self.participants {
-            let waiting = self.waiting_for(&known.participant);
-            let waiting = match waiting {
-                0 => String::new(),
-                count => format!(
-                    " ({} waited for it for over {LONG_WAIT:?})",
-                    format_count(count as u64, "transaction has", "transactions have")
-                ),
-            };
-            let _ = writeln!(text, "{}{waiting}", describe_participant(known));
+            let line = describe_participant(known, self.view.leader_status());
+            let _ = writeln!(text, "{line}{}", self.describe_waits(known));
+        }
+        if let Some(census) = &self.waiting {
+            for group in &census.groups {
+                let _ = writeln!(text, "waiting      {}", waits::describe_group(census, group));
+            }
+        }
+        for aborts in self
+            .participants
+            .iter()
+            .filter_map(|known| self.describe_aborts(known))
+        {
+            let _ = writeln!(text, "aborts       {aborts}");
         }
         for problem in self.problems() {
             let _ = writeln!(text, "problem      {problem}");
@@ -99,12 +122,48 @@ impl ClusterStatus {
         )
     }
 
-    /// How many transactions have waited for a participant for longer than `LONG_WAIT`.
-    pub(super) fn waiting_for(&self, participant: &str) -> usize {
-        let waiting = self.waiting.as_ref();
-        waiting
-            .and_then(|waiting| waiting.by_participant.get(participant).copied())
-            .unwrap_or_default()
+    /// The end of a participant's line.
+    fn describe_waits(&self, known: &v1::ParticipantStatus) -> String {
+        match (&self.waiting, self.waiting_for(&known.participant)) {
+            (Some(census), Some(count @ 1..)) => format!(
+                " ({}{} waited for it for over {LONG_WAIT:?})",
+                waits::at_least(census),
+                format_count(count, "transaction has", "transactions have")
+            ),
+            _ if self.view.leader().is_none() => format!(", {}", ParticipantState::Unknown.words()),
+            _ => String::new(),
+        }
+    }
+
+    /// None if the participant has aborted nothing lately.
+    fn describe_aborts(&self, known: &v1::ParticipantStatus) -> Option<String> {
+        let outcomes = known
+            .outcomes
+            .as_ref()
+            .filter(|outcomes| !outcomes.aborts.is_empty())?;
+        let causes = outcomes.aborts.iter();
+        let causes = causes.map(|aborts| format!("{} {}", aborts.count, aborts.cause));
+        Some(format!(
+            "by {}: {}, of its {} in the last {}",
+            known.participant,
+            causes.collect::<Vec<_>>().join(", "),
+            format_count(outcomes.decided, "transaction", "transactions"),
+            format_age(self.outcomes_ms()?)
+        ))
+    }
+
+    /// The time that the outcomes of participants cover. None if no leader reports them.
+    fn outcomes_ms(&self) -> Option<u64> {
+        let observed = self.view.leader_status()?.observed_ms;
+        (observed > 0).then(|| observed.min(OUTCOMES_MS))
+    }
+
+    /// How many transactions have waited for a participant for longer than `LONG_WAIT`. None if they were not
+    /// counted.
+    pub(super) fn waiting_for(&self, participant: &str) -> Option<u64> {
+        let groups = self.waiting.as_ref()?.groups.iter();
+        let own = groups.filter(|group| group.participant == participant);
+        Some(own.map(|group| group.count).sum())
     }
 
     /// As one JSON object, for programs.
@@ -112,21 +171,32 @@ impl ClusterStatus {
         format!("{}\n", self.object())
     }
 
-    pub(super) fn object(&self) -> Value {
+    fn object(&self) -> Value {
+        self.object_with(self.participants.iter(), &self.problems())
+    }
+
+    /// The JSON object with a selection of the participants and problems.
+    pub(super) fn object_with<'a>(
+        &self,
+        participants: impl Iterator<Item = &'a v1::ParticipantStatus>,
+        problems: &[String],
+    ) -> Value {
         let status = self.view.status();
+        let elections = self.view.elections().into_iter().map(
+            |election| json!({ "term": election.term, "leader": election.leader, "seen_ms": election.seen_ms }),
+        );
         json!({
             "cluster": status.map(|status| &status.cluster),
             "identity": status.map(|status| &status.identity),
             "condition": self.condition().name(),
-            "problems": self.problems(),
+            "problems": problems,
             "leader": self.view.leader().map(|leader| leader.id),
             "nodes": self.view.nodes.iter().map(|node| self.node_object(node)).collect::<Vec<_>>(),
-            "participants": self.participants.iter().map(|known| self.participant_object(known)).collect::<Vec<_>>(),
-            "waiting_transactions": self.waiting.as_ref().map(|waiting| json!({
-                "count": waiting.count,
-                "is_complete": waiting.is_complete,
-                "oldest_seconds": waiting.oldest.as_secs(),
-            })),
+            "elections": elections.collect::<Vec<_>>(),
+            "participants": participants.map(|known| self.participant_object(known)).collect::<Vec<_>>(),
+            "observed_ms": self.view.leader_status().map(|leader| leader.observed_ms),
+            "outcomes_ms": self.outcomes_ms(),
+            "waiting_transactions": self.waiting.as_ref().map(waits::object),
         })
     }
 
@@ -162,13 +232,26 @@ impl ClusterStatus {
     }
 
     fn participant_object(&self, known: &v1::ParticipantStatus) -> Value {
+        let state = self.state(known);
+        let aborts = known.outcomes.as_ref().map(|outcomes| {
+            let aborts = outcomes.aborts.iter().map(|aborts| {
+                json!({ "cause": aborts.cause, "count": aborts.count, "latest_transaction": aborts.latest_transaction })
+            });
+            aborts.collect::<Vec<_>>()
+        });
         json!({
             "participant": known.participant,
             "address": known.address,
-            "health": match known.health() {
-                Health::Unspecified => "unknown".to_owned(),
-                health => health.as_str_name().to_lowercase(),
+            "health": match (state, known.health()) {
+                (ParticipantState::Unknown | ParticipantState::Idle | ParticipantState::Silent, _)
+                | (_, Health::Unspecified) => "unknown".to_owned(),
+                (_, health) => health.as_str_name().to_lowercase(),
             },
+            "state": state.name(),
+            "last_contact_ms": last_contact_ms(known),
+            "decided": known.outcomes.as_ref().map(|outcomes| outcomes.decided),
+            "aborts": aborts,
+            "abort_reason": trouble(known),
             "since_ms": known.since_ms,
             "last_error": known.last_error,
             "overdue_votes": known.overdue_votes,
@@ -179,13 +262,12 @@ impl ClusterStatus {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::time::Duration;
 
     use unanimo_proto::v1::get_status_reply::Role;
 
     use super::*;
-    use crate::commands::cluster::status::{ClusterCondition, LongWaits};
+    use crate::commands::cluster::status::ClusterCondition;
     use crate::commands::cluster::view::{ClusterView, NodeAnswer};
 
     /// A cluster whose nodes all answer.
@@ -329,11 +411,15 @@ mod tests {
             overdue_votes: 1,
             ..Default::default()
         });
-        status.waiting = Some(LongWaits {
+        status.waiting = Some(v1::Census {
             count: 1,
             is_complete: true,
-            oldest: LONG_WAIT,
-            by_participant: BTreeMap::from([("bank".to_owned(), 1)]),
+            groups: vec![v1::census::Group {
+                participant: "bank".to_owned(),
+                count: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
         });
         let text = status.text();
         for singular in [

@@ -15,9 +15,12 @@ use unanimo_proto::v1::{self, member_status};
 
 use super::view::ClusterView;
 use super::{ClusterOperator, Operator, OperatorError};
+pub(super) use crate::census::is_awaited;
+use crate::census::{STUCK, awaited};
+use crate::commands::text::format_age;
 
 /// Timeout after which no further page is requested.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Replaces [`READ_TIMEOUT`] for decided transactions, of which there may be a hundred million.
 const READ_DECIDED_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -34,7 +37,7 @@ pub struct TransactionQuery {
 
 impl TransactionQuery {
     /// A transaction that waits longer than this is stuck: operators should look at it.
-    pub const STUCK: Duration = Duration::from_secs(2);
+    pub const STUCK: Duration = STUCK;
 }
 
 /// The result of a query for open or decided transactions, the oldest first.
@@ -78,8 +81,7 @@ impl ClusterOperator {
     ) -> Result<TransactionList, OperatorError> {
         let view = self.view().await?;
         let leader = view.leader();
-        let any = || view.answering().next().map(|(node, _)| node);
-        let node = leader.or_else(any).ok_or(OperatorError::NoLeader)?;
+        let node = view.source().ok_or(OperatorError::NoLeader)?;
         let request = v1::GetTransactionsRequest {
             participant: participant.unwrap_or_default(),
             decided: true,
@@ -258,16 +260,13 @@ fn line(known: &v1::TransactionStatus) -> String {
 
 /// The state in words.
 pub(super) fn state(known: &v1::TransactionStatus) -> String {
-    let since = round_for_display(known.since_ms);
+    let since = format_age(known.since_ms);
     match known.state() {
-        State::Voting => format!(
-            "voting for {since:?}, {:?} left",
-            round_for_display(known.remaining_ms)
-        ),
-        State::Deciding => format!("deciding for {since:?}"),
-        State::Completing => format!("{} {since:?} ago", decided(known)),
-        State::Ended => format!("{} {since:?} ago, and ended", decided(known)),
-        State::InDoubt => format!("in doubt for {since:?}"),
+        State::Voting => format!("voting for {since}, {} left", format_age(known.remaining_ms)),
+        State::Deciding => format!("deciding for {since}"),
+        State::Completing => format!("{} {since} ago", decided(known)),
+        State::Ended => format!("{} {since} ago, and ended", decided(known)),
+        State::InDoubt => format!("in doubt for {since}"),
         State::Expired => "older than the retention window, without a record".to_owned(),
         State::Unspecified => "in a state unknown to this version".to_owned(),
     }
@@ -287,17 +286,6 @@ pub(super) fn abort_reason(known: &v1::TransactionStatus) -> Option<String> {
         Ok(Outcome(Decision::Abort(why))) => Some(in_one_line(&why.to_string())),
         Ok(Outcome(Decision::Commit)) | Err(_) => None,
     }
-}
-
-/// The members that the transaction waits for.
-pub(super) fn awaited(known: &v1::TransactionStatus) -> Vec<&str> {
-    let awaited = known.members.iter().filter(|member| is_awaited(member));
-    awaited.map(|member| member.participant.as_str()).collect()
-}
-
-pub(super) fn is_awaited(member: &v1::MemberStatus) -> bool {
-    use member_status::State;
-    matches!(member.state(), State::NotVoted | State::Unacknowledged)
 }
 
 fn has_promised(member: &v1::MemberStatus) -> bool {
@@ -348,15 +336,6 @@ pub(super) fn member_state(member: &v1::MemberStatus) -> String {
     match member.state() {
         member_status::State::Unspecified => "unknown".to_owned(),
         state => state.as_str_name().to_lowercase(),
-    }
-}
-
-/// Rounds down for display: to tenths of a second (at least 100 ms) below ten seconds, and to whole seconds
-/// above.
-pub(super) fn round_for_display(ms: u64) -> Duration {
-    match ms {
-        0..10_000 => Duration::from_millis(ms.max(100) / 100 * 100),
-        _ => Duration::from_secs(ms / 1000),
     }
 }
 

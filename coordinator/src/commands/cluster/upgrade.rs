@@ -12,7 +12,7 @@ impl ClusterOperator {
     /// The versions of all nodes and participants, and what prevents raising the cluster's level, as text.
     pub async fn upgrade_status(&self) -> Result<String, OperatorError> {
         let view = self.view().await?;
-        let participants = self.participants(&view).await?;
+        let participants = view.participants().await?;
         Ok(describe(&view, &participants))
     }
 }

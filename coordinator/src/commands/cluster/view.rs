@@ -15,7 +15,7 @@ use unanimo_transport::{BadAddress, Connector};
 use super::{Operator, OperatorError};
 
 /// Timeout of a status call. A paused process accepts connections and never answers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The nodes of a cluster, with their answers to an operator's status calls.
 #[cfg_attr(test, derive(Default))]
@@ -51,7 +51,7 @@ impl NodeView {
 }
 
 impl ClusterView {
-    /// Queries these nodes, and the members that they list.
+    /// Queries these nodes, and the members that they list. `patience` is the timeout of each call.
     ///
     /// # Errors
     ///
@@ -59,10 +59,13 @@ impl ClusterView {
     pub(super) async fn collect(
         connections: SharedChannels,
         addresses: &[String],
+        patience: Duration,
     ) -> Result<Self, OperatorError> {
         let begun = Instant::now();
         let (mut given, mut errors) = (Vec::new(), Vec::new());
-        let asked = addresses.iter().map(|address| ask(&connections, address, begun));
+        let asked = addresses
+            .iter()
+            .map(|address| ask(&connections, address, begun, patience));
         for (address, answer) in addresses.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(answer) => given.push(NodeView {
@@ -71,11 +74,14 @@ impl ClusterView {
                     is_voter: false,
                     answer: Ok(answer),
                 }),
-                Err(error) => errors.push(format!("{address}: {error}")),
+                Err(error) => errors.push((address, error)),
             }
         }
         if given.is_empty() {
-            return Err(OperatorError::NoNode(errors.join("; ")));
+            let errors = errors
+                .iter()
+                .map(|(address, error)| format!("{address}: {error}"));
+            return Err(OperatorError::NoNode(errors.collect::<Vec<_>>().join("; ")));
         }
         let cluster = common_cluster(&given)?;
         let is_ours = |node: &NodeView| node.status().is_some_and(|status| cluster.includes(status));
@@ -85,9 +91,14 @@ impl ClusterView {
         for _ in 0..2 {
             let mut others = members(&nodes);
             others.retain(|member| !nodes.contains_key(&member.node));
-            let asked = others
-                .iter()
-                .map(|member| ask(&connections, &member.address, begun));
+            let (connections, errors) = (&connections, &errors);
+            let asked = others.iter().map(|member| async move {
+                // A second call to a paused node would double the wait.
+                match errors.iter().find(|(address, _)| **address == member.address) {
+                    Some((_, error)) => Err(error.clone()),
+                    None => ask(connections, &member.address, begun, patience).await,
+                }
+            });
             let answers = join_all(asked).await;
             for (member, answer) in others.into_iter().zip(answers) {
                 let node = NodeView {
@@ -125,10 +136,30 @@ impl ClusterView {
         latest.map(|(node, _)| node)
     }
 
+    pub(super) fn leader_status(&self) -> Option<&v1::GetStatusReply> {
+        self.leader().and_then(NodeView::status)
+    }
+
+    /// The leader, or else any node that answers.
+    pub(super) fn source(&self) -> Option<&NodeView> {
+        self.leader()
+            .or_else(|| self.answering().next().map(|(node, _)| node))
+    }
+
+    /// The leaders that the nodes have seen since their starts, the latest first. Each has the time at which
+    /// the first of the nodes saw it.
+    pub(super) fn elections(&self) -> Vec<v1::Election> {
+        let mut by_term = BTreeMap::<u64, v1::Election>::new();
+        for election in self.answering().flat_map(|(_, status)| &status.elections) {
+            let first = by_term.entry(election.term).or_insert(*election);
+            first.seen_ms = first.seen_ms.max(election.seen_ms);
+        }
+        by_term.into_values().rev().collect()
+    }
+
     /// The status of the leader, or else of any node that answers.
     pub(super) fn status(&self) -> Option<&v1::GetStatusReply> {
-        let leader = self.leader().and_then(NodeView::status);
-        leader.or_else(|| self.answering().next().map(|(_, status)| status))
+        self.source().and_then(NodeView::status)
     }
 
     pub(super) fn slowest_answer(&self) -> Duration {
@@ -157,14 +188,19 @@ impl ShownCluster {
     }
 }
 
-async fn ask(connections: &SharedChannels, address: &str, begun: Instant) -> Result<NodeAnswer, String> {
+async fn ask(
+    connections: &SharedChannels,
+    address: &str,
+    begun: Instant,
+    patience: Duration,
+) -> Result<NodeAnswer, String> {
     let operator = Operator::over(connections, address).map_err(|error| error.to_string())?;
     let asked = Instant::now();
-    let status = match timeout(ANSWER_TIMEOUT, operator.status_of_node()).await {
+    let status = match timeout(patience, operator.status_of_node()).await {
         Ok(Ok(status)) => status,
         Ok(Err(OperatorError::Refused { message, .. })) => return Err(message),
         Ok(Err(error)) => return Err(error.to_string()),
-        Err(_) => return Err(format!("no answer within {ANSWER_TIMEOUT:?}")),
+        Err(_) => return Err(format!("no answer within {patience:?}")),
     };
     Ok(NodeAnswer {
         status,
@@ -238,16 +274,17 @@ fn common_cluster(given: &[NodeView]) -> Result<ShownCluster, OperatorError> {
 /// A connector with one connection to each address, shared by concurrent calls. A load balancer's address
 /// leads to several nodes, so a second connection to it could reach a follower although the first one reached
 /// the leader.
-pub(super) struct SharedChannels {
+#[derive(Clone)]
+pub(crate) struct SharedChannels {
     connector: Arc<dyn Connector>,
-    channels: Mutex<BTreeMap<String, Channel>>,
+    channels: Arc<Mutex<BTreeMap<String, Channel>>>,
 }
 
 impl SharedChannels {
-    pub(super) fn new(connector: Arc<dyn Connector>) -> Self {
+    pub(crate) fn new(connector: Arc<dyn Connector>) -> Self {
         Self {
             connector,
-            channels: Mutex::default(),
+            channels: Arc::default(),
         }
     }
 }

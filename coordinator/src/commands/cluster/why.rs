@@ -13,28 +13,38 @@ use super::diagnosis::Diagnosis;
 use super::diagnosis::awaited_member::describe_holder;
 use super::diagnosis::waiting_transaction::diagnose;
 use super::status::warn_of_gap;
-use super::transactions::{abort_reason, member_state, merge, object, round_for_display, state};
+use super::transactions::{abort_reason, member_state, merge, object, state};
 use super::view::ClusterView;
 use super::{ClusterOperator, OperatorError};
-use crate::commands::text::format_count;
+use crate::commands::text::{format_age, format_count};
 
 /// Explains what a transaction waits for.
 pub struct Explanation {
     transaction: TransactionId,
     /// None if no node knows the transaction.
-    known: Option<v1::TransactionStatus>,
+    pub(super) known: Option<v1::TransactionStatus>,
     diagnosis: Diagnosis,
+    /// The client whose key has led to the transaction, if it had a certificate.
+    pub(super) client: Option<String>,
 }
 
 impl ClusterOperator {
     /// Asks all nodes about a transaction, and names what it waits for.
     pub async fn why(&self, transaction: TransactionId) -> Result<Explanation, OperatorError> {
         let view = self.view().await?;
-        let known = self.find(&view, transaction).await?;
-        let participants = self.participants(&view).await.inspect_err(warn_of_gap);
+        self.why_in(&view, transaction).await
+    }
+
+    pub(super) async fn why_in(
+        &self,
+        view: &ClusterView,
+        transaction: TransactionId,
+    ) -> Result<Explanation, OperatorError> {
+        let known = self.find(view, transaction).await?;
+        let participants = view.participants().await.inspect_err(warn_of_gap);
         let participants = participants.unwrap_or_default();
-        let mut explanation = Explanation::new(&view, &participants, transaction, known);
-        self.explain_locks(&view, &mut explanation).await;
+        let mut explanation = Explanation::new(view, &participants, transaction, known);
+        self.explain_locks(view, &mut explanation).await;
         Ok(explanation)
     }
 
@@ -107,6 +117,7 @@ impl Explanation {
             transaction,
             diagnosis: diagnose(view, participants, known.as_ref()),
             known,
+            client: None,
         }
     }
 
@@ -115,6 +126,9 @@ impl Explanation {
         let made = self.transaction.timestamp().date();
         let mut text = format!("transaction  {}, made {made}\n", self.transaction);
         // Writing to a string does not fail.
+        if let Some(client) = &self.client {
+            let _ = writeln!(text, "client       {client}");
+        }
         if let Some(known) = &self.known {
             let _ = writeln!(text, "state        {}", state(known));
             if let Some(reason) = abort_reason(known) {
@@ -144,6 +158,7 @@ impl Explanation {
         } = &self.diagnosis;
         json!({
             "transaction": self.transaction.to_string(),
+            "client": self.client,
             "cause": cause,
             "explanation": explanation,
             "remedy": remedy,
@@ -165,15 +180,15 @@ impl Explanation {
 
 fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String {
     use member_status::State as Member;
-    let since = round_for_display(member.since_ms);
+    let since = format_age(member.since_ms);
     let state = match member.state() {
         Member::Unspecified if known.state() == State::InDoubt => "has not inquired".to_owned(),
         Member::Unspecified => member_state(member),
         Member::NotVoted => "has not voted".to_owned(),
-        Member::VotedYes => format!("voted Yes {since:?} ago"),
-        Member::VotedReadOnly => format!("voted ReadOnly {since:?} ago"),
-        Member::VotedNo => format!("voted No {since:?} ago"),
-        Member::InDoubt => format!("has promised, and inquired {since:?} ago"),
+        Member::VotedYes => format!("voted Yes {since} ago"),
+        Member::VotedReadOnly => format!("voted ReadOnly {since} ago"),
+        Member::VotedNo => format!("voted No {since} ago"),
+        Member::InDoubt => format!("has promised, and inquired {since} ago"),
         Member::Unacknowledged => "has not acknowledged the decision".to_owned(),
         Member::Finished => "has finished".to_owned(),
     };
@@ -203,16 +218,13 @@ fn branch_state(branch: &v1::BranchStatus) -> String {
         Branch::Unspecified => "in a state unknown to this version".to_owned(),
         Branch::Unknown => "has no active branch".to_owned(),
         Branch::Executing => format!(
-            "has been executing its operation for {:?}",
-            round_for_display(branch.since_ms)
+            "has been executing its operation for {}",
+            format_age(branch.since_ms)
         ),
         Branch::Joined => "has joined and awaits Prepare".to_owned(),
         Branch::Promised => "has promised".to_owned(),
         Branch::Applying => "applies the decision".to_owned(),
-        Branch::SetAside => format!(
-            "set its branch aside {:?} ago",
-            round_for_display(branch.since_ms)
-        ),
+        Branch::SetAside => format!("set its branch aside {} ago", format_age(branch.since_ms)),
         Branch::Finished => "has finished".to_owned(),
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
-use unanimo_core::table::DecisionRecord;
-use unanimo_core::{Decision, Members, ParticipantId, TransactionId, TransactionPhase, Vote};
+use unanimo_core::table::{DecisionRecord, KeyBinding, find_binding};
+use unanimo_core::{Decision, IdempotencyKey, Members, ParticipantId, TransactionId, TransactionPhase, Vote};
 use unanimo_proto::v1;
 
 use crate::driver::participant_calls::FailedCalls;
@@ -87,6 +87,11 @@ pub(crate) enum MemberProgress {
 }
 
 impl Driver {
+    /// The bindings of a key in this node's table, one for each client that has used the key.
+    pub(crate) fn bindings(&self, key: &IdempotencyKey) -> Result<Vec<KeyBinding>, DriverError> {
+        find_binding(&self.shared.replica, key, None, None)
+    }
+
     /// This node's view of a transaction. The leader also asks the members whose vote or acknowledgement is
     /// missing to describe their branches.
     pub(crate) async fn transaction(

@@ -1,5 +1,6 @@
 //! Operators' queries about transactions, and their commands for transactions, participants and certificates.
 
+mod history;
 mod known_transactions;
 mod participant_removal;
 mod resolve;
@@ -7,6 +8,7 @@ mod revocation;
 mod transaction_commands;
 mod transaction_pages;
 
+pub(super) use history::Elections;
 pub(crate) use known_transactions::{KnownMember, KnownTransaction, MemberProgress, TransactionState};
 pub(crate) use resolve::ResolveError;
 pub(crate) use transaction_commands::SettleError;

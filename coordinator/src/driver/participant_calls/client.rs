@@ -19,6 +19,7 @@ use unanimo_proto::{
 use unanimo_trace::Span;
 use unanimo_transport::{Connector, is_misdirected};
 
+use super::activity::ActivityRegistry;
 use super::address_state::Usability;
 use super::connection::ParticipantConnection;
 use super::delivery_window::DeliveryWindows;
@@ -41,6 +42,7 @@ pub(crate) struct Participants {
     connections: Mutex<Connections>,
     affinities: Affinities,
     health: HealthRegistry,
+    pub(crate) activity: ActivityRegistry,
     pub(crate) windows: DeliveryWindows,
     /// Shows whether the load exceeds `limits.completing`. If so, failed deliveries are left to the sweep,
     /// which redelivers from the table.
@@ -63,6 +65,7 @@ impl Participants {
             connections: Mutex::default(),
             affinities: Affinities::default(),
             health: HealthRegistry::default(),
+            activity: ActivityRegistry::default(),
             windows: DeliveryWindows::default(),
             transaction_usage,
             identity: IdentityHeader::of(Caller::Cluster),
@@ -115,12 +118,14 @@ impl Participants {
     pub(crate) fn remove(&self, participant: &ParticipantId) {
         self.connections().remove(participant);
         self.health.remove(participant);
+        self.activity.remove(participant);
     }
 
     /// Starts new health records when this node becomes leader. Drops connections that late tasks of an
     /// earlier term have opened, because their health records are retired.
     pub(crate) fn take_over(&self) {
         self.health.begin();
+        self.activity.begin();
         self.connections().clear();
     }
 
@@ -129,6 +134,7 @@ impl Participants {
     pub(crate) fn hand_over(&self) {
         self.connections().clear();
         self.health.clear();
+        self.activity.clear();
     }
 
     /// Converts the answer to a call into an input of the transaction.

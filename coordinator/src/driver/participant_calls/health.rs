@@ -100,6 +100,8 @@ pub(crate) struct HealthReport {
     pub(crate) failure: Option<Failure>,
     /// How long calls have been failing or succeeding.
     pub(crate) since: Duration,
+    /// Time since the participant's last reply, which may have been an error.
+    pub(crate) replied: Option<Duration>,
     /// Kept after calls succeed again. Empty if no call has failed.
     pub(crate) last_error: String,
     /// Number of transactions that wait for an overdue vote of the participant.
@@ -197,6 +199,7 @@ pub(crate) struct ParticipantHealth {
 struct HealthRecord {
     state: HealthState,
     since: Instant,
+    replied: Option<Instant>,
     last_error: String,
     /// When each failure was last logged.
     warned_at: [Option<Instant>; Failure::COUNT],
@@ -229,6 +232,7 @@ impl ParticipantHealth {
             record: Mutex::new(HealthRecord {
                 state: HealthState::Unknown,
                 since: Instant::now(),
+                replied: None,
                 last_error: String::new(),
                 warned_at: [None; Failure::COUNT],
             }),
@@ -252,6 +256,7 @@ impl ParticipantHealth {
 
     pub(super) fn note_success(&self, call: Reply) {
         let mut record = self.lock();
+        record.replied = Some(Instant::now());
         match &mut record.state {
             HealthState::Retired | HealthState::Answering => return,
             // Any reply clears `Unavailable`. Other failures clear only when the kind of call that failed
@@ -333,6 +338,9 @@ impl ParticipantHealth {
             acknowledges: false,
         };
         error.clone_into(&mut record.last_error);
+        if failure == Failure::Errors {
+            record.replied = Some(now);
+        }
         let since = record.since;
         let warned_at = &mut record.warned_at[failure as usize];
         if warned_at.is_some_and(|at| at >= since || now - at < WARNING_INTERVAL) {
@@ -369,6 +377,7 @@ impl ParticipantHealth {
         Some(HealthReport {
             failure,
             since: record.since.elapsed(),
+            replied: record.replied.map(|at| at.elapsed()),
             last_error: record.last_error.clone(),
             overdue_votes: self.overdue_votes.load(Ordering::Relaxed),
         })

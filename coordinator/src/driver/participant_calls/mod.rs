@@ -18,6 +18,7 @@
 //! 5. The result updates the participant's [`health`], which operators see in the status, the log and the
 //!    metrics.
 
+mod activity;
 mod address_state;
 mod client;
 mod connection;

@@ -51,7 +51,7 @@ pub(super) struct DriverState {
     pub(super) leader: LeaderState,
     pub(super) usage: Arc<TransactionUsage>,
     pub(super) lost: LostTransactions,
-    pub(super) recent_decisions: RecentDecisions,
+    pub(super) recent_decisions: Arc<RecentDecisions>,
     pub(super) tasks: DriverTasks,
 }
 
@@ -66,8 +66,14 @@ impl DriverState {
     ) -> Self {
         let tasks = DriverTasks::default();
         let usage = Arc::new(TransactionUsage::new(limits));
+        let recent_decisions = Arc::new(RecentDecisions::new());
         Self {
-            table: ReplicatedTable::start(replica.clone(), &tasks),
+            table: ReplicatedTable::start(
+                replica.clone(),
+                &tasks,
+                Arc::clone(&recent_decisions),
+                Arc::clone(&clock),
+            ),
             participants: Arc::new(Participants::new(
                 cluster.clone(),
                 replica.clone(),
@@ -81,7 +87,7 @@ impl DriverState {
             leader: LeaderState::new(Arc::clone(&usage)),
             usage,
             lost: LostTransactions::default(),
-            recent_decisions: RecentDecisions::new(),
+            recent_decisions,
             tasks,
         }
     }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use futures::{FutureExt as _, TryFutureExt as _};
 use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Proposal, RegistryEntry};
 use unanimo_core::{Members, ParticipantId, TransactionId};
+use unanimo_transport::Clock;
 
 use super::DriverTasks;
 use super::proposer::Proposer;
+use super::recent_decisions::RecentDecisions;
 use crate::driver::DriverError;
 use crate::raft::Replica;
 
@@ -22,14 +24,23 @@ pub(in crate::driver) enum ProposalOutcome {
 pub(in crate::driver) struct ReplicatedTable {
     replica: Replica,
     proposer: Proposer,
+    recent_decisions: Arc<RecentDecisions>,
+    clock: Arc<dyn Clock>,
 }
 
 impl ReplicatedTable {
     /// Starts the proposer.
-    pub(super) fn start(replica: Replica, tasks: &DriverTasks) -> Self {
+    pub(super) fn start(
+        replica: Replica,
+        tasks: &DriverTasks,
+        recent_decisions: Arc<RecentDecisions>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         Self {
             proposer: Proposer::start(replica.clone(), tasks),
             replica,
+            recent_decisions,
+            clock,
         }
     }
 
@@ -80,10 +91,12 @@ impl ReplicatedTable {
     ) -> impl Future<Output = Result<ProposalOutcome, DriverError>> + Send + use<> {
         let (ours, decided_at) = (proposal.decision.clone(), proposal.decided_at);
         let proposed = self.proposer.propose(Command::Decide(proposal));
+        let (recent, clock) = (Arc::clone(&self.recent_decisions), Arc::clone(&self.clock));
         proposed.map(move |applied| match applied? {
             CommandResult::Decided(record) => {
                 if (&record.decision, record.decided_at) == (&ours, decided_at) {
                     crate::metrics::count_decision(&ours);
+                    recent.count(clock.now(), &ours);
                 }
                 Ok(ProposalOutcome::Record(record))
             }

@@ -392,7 +392,9 @@ impl TransactionTask {
             let took = self.active.started.elapsed();
             metrics::record_decision_time(decision, took);
             let now = self.shared.time.wall_clock();
-            self.shared.recent_decisions.record(now, decision, took);
+            self.shared.recent_decisions.record_latency(now, took);
+            let activity = &self.shared.participants.activity;
+            activity.record_decision(self.transaction.id(), self.transaction.members(), decision);
         }
         // Released first: the client may submit its next transaction as soon as it has the answer.
         self.release_slot();

@@ -1,6 +1,7 @@
 //! The admin service. Each node answers the calls that it receives. If only the leader can execute a call,
 //! other nodes refuse it.
 
+mod census_scan;
 mod command_audit;
 mod recovery;
 mod status;
@@ -33,6 +34,7 @@ pub(crate) struct AdminService {
     replica: Replica,
     driver: Driver,
     nodes: ClusterNodes,
+    census: census_scan::CensusScan,
 }
 
 impl AdminService {
@@ -42,6 +44,7 @@ impl AdminService {
             replica,
             driver,
             nodes,
+            census: census_scan::CensusScan::default(),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::raft::{NodeStatus, Replica, Role};
 use crate::service::GrpcResult;
 use crate::{COMMIT, VERSION};
 
-/// Maximum participants in one reply. With the longest names, addresses and errors they take 2.4 MiB of the 4
+/// Maximum participants in one reply. With the longest names, addresses and errors they take 3.4 MiB of the 4
 /// MiB that a message may have.
 const PARTICIPANTS_PAGE: usize = 1000;
 /// Maximum bytes of addresses in one reply. Each address counts once, although for processes with a shared
@@ -79,6 +79,13 @@ impl StatusReporter {
             .leader
             .map_or((0, String::new()), |leader| (leader.node.0, leader.address));
         let certificate = self.credentials.as_ref();
+        let (recent_decisions, current_decisions) = self.driver.recent_decisions();
+        let elections = self.driver.elections().into_iter();
+        let elections = elections.map(|(leader, seen)| v1::Election {
+            term: leader.term,
+            leader: leader.node.0,
+            seen_ms: millis(seen),
+        });
         let mut reply = Response::new(v1::GetStatusReply {
             cluster: self.local.cluster.to_string(),
             node: self.local.id.0,
@@ -118,7 +125,10 @@ impl StatusReporter {
             certificate_renewal_due_unix_ms: certificate.map_or(0, |known| unix_ms(known.renewal_due())),
             disk_available_bytes: room.available,
             disk_bytes: room.size,
-            recent_decisions: self.driver.recent_decisions(),
+            recent_decisions,
+            current_decisions,
+            elections: elections.collect(),
+            observed_ms: self.driver.observed().map_or(0, millis),
         });
         let process = MetadataValue::from(self.local.process);
         reply.metadata_mut().insert(PROCESS, process);
@@ -171,8 +181,11 @@ impl StatusReporter {
             health: health_to_wire(health.as_ref()).into(),
             overdue_votes: health.as_ref().map_or(0, |health| health.overdue_votes as u64),
             since_ms: health.as_ref().map_or(0, |health| millis(health.since)),
+            replied_ms: health.as_ref().and_then(|health| health.replied).map(millis),
             last_error: health.map(|health| health.last_error).unwrap_or_default(),
             version: self.driver.version_of(name).unwrap_or_default(),
+            registered_ms: self.driver.registered(name).map(millis),
+            outcomes: self.driver.participant_outcomes(name),
         }
     }
 }

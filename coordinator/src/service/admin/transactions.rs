@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use tonic::{Request, Response, Status};
-use unanimo_core::{ParticipantId, TransactionId, Vote};
+use unanimo_core::{IdempotencyKey, ParticipantId, TransactionId, Vote};
 use unanimo_proto::v1::{self, member_status, transaction_status};
 use unanimo_proto::{MalformedMessage, Outcome, transaction_from_wire};
 
@@ -26,6 +26,16 @@ impl AdminService {
         request: v1::GetTransactionsRequest,
     ) -> GrpcResult<v1::GetTransactionsReply> {
         self.check(&request.cluster)?;
+        if !request.idempotency_key.is_empty() {
+            return self.bindings(request.idempotency_key).map(Response::new);
+        }
+        if request.census {
+            return Ok(Response::new(v1::GetTransactionsReply {
+                cluster: self.cluster(),
+                census: Some(self.census.read(&self.driver).await?),
+                ..Default::default()
+            }));
+        }
         let (known, next_after) = match parse(&request.transaction)? {
             Some(transaction) => {
                 let known = self.driver.transaction(transaction).await?;
@@ -47,9 +57,9 @@ impl AdminService {
         };
         let mut reply = v1::GetTransactionsReply {
             cluster: self.cluster(),
-            transactions: Vec::new(),
             next_after: next_after.map(String::from).unwrap_or_default(),
             decided: request.decided,
+            ..Default::default()
         };
         let mut bytes = 0;
         for known in known {
@@ -67,6 +77,21 @@ impl AdminService {
             reply.transactions.push(status);
         }
         Ok(Response::new(reply))
+    }
+
+    fn bindings(&self, idempotency_key: String) -> Result<v1::GetTransactionsReply, Status> {
+        let key = IdempotencyKey::new(&idempotency_key).map_err(MalformedMessage::from)?;
+        let bindings = self.driver.bindings(&key)?.into_iter();
+        let bindings = bindings.map(|binding| v1::get_transactions_reply::Binding {
+            transaction: binding.transaction.into(),
+            client: binding.owner.map(|owner| owner.to_string()).unwrap_or_default(),
+        });
+        Ok(v1::GetTransactionsReply {
+            cluster: self.cluster(),
+            idempotency_key,
+            bindings: bindings.collect(),
+            ..Default::default()
+        })
     }
 
     fn origin(&self, known: &KnownTransaction) -> Result<transaction_status::Origin, DriverError> {
@@ -152,7 +177,7 @@ fn parse(transaction: &str) -> Result<Option<TransactionId>, Status> {
     Ok(Some(transaction_from_wire(transaction)?))
 }
 
-fn transaction_to_wire(known: KnownTransaction) -> v1::TransactionStatus {
+pub(super) fn transaction_to_wire(known: KnownTransaction) -> v1::TransactionStatus {
     use transaction_status::State;
     let (state, remaining, decision) = match known.state {
         TransactionState::Voting { remaining } => (State::Voting, remaining, None),

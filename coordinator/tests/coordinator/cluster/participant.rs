@@ -83,6 +83,7 @@ pub(crate) struct Behaviour {
     pub(crate) reply_name: Option<String>,
     /// Refuses every Prepare for this reason.
     pub(crate) refuses: Option<ErrorReason>,
+    pub(crate) refusal_text: String,
     /// Leaves the vote out of its replies.
     pub(crate) omits_vote: bool,
     /// If false, the participant rejects streams, so that the coordinator falls back to unary calls.
@@ -153,6 +154,7 @@ impl TestParticipant {
             generation: 1,
             reply_name: None,
             refuses: None,
+            refusal_text: "scripted refusal".to_owned(),
             omits_vote: false,
             has_streams: true,
             branch: None,
@@ -326,7 +328,7 @@ impl Participant for TestParticipant {
                 .map(|bytes| String::from_utf8(bytes.to_vec()).unwrap()),
         });
         if let Some(reason) = refuses {
-            return Err(refusal(reason, "scripted refusal"));
+            return Err(refusal(reason, self.behaviour().refusal_text));
         }
         let mut behaviour = self.behaviour.subscribe();
         let chosen = |now: &Behaviour| {

@@ -58,13 +58,53 @@ impl Drop for Chromium {
 }
 
 impl Chromium {
+    /// A wide screen.
+    pub const DESKTOP: (&str, u32, u32) = ("desktop", 1280, 900);
+    /// The name, width and height of each kind of screen.
+    pub const SCREENS: [(&str, u32, u32); 3] =
+        [("portrait", 390, 844), ("landscape", 844, 390), Self::DESKTOP];
+
     /// Starts the program `chromium`, or the one that the variable `CHROMIUM` names.
     pub fn open(url: &str) -> Self {
+        Self::start(url, TempDir::new().unwrap())
+    }
+
+    /// Like [`open`](Self::open), for a URL with TLS. The browser trusts `ca.crt` in this folder, and presents
+    /// `tls.crt`.
+    pub fn open_with_certificate(url: &str, certificate: &Path) -> Self {
         let profile = TempDir::new().unwrap();
+        // The profile is also the browser's home, where it looks for its store of certificates.
+        let import = "mkdir -p \"$0/.pki/nssdb\" \"$0/Default\" && store=\"sql:$0/.pki/nssdb\" \
+            && certutil -d \"$store\" -N --empty-password \
+            && certutil -d \"$store\" -A -n authority -t C,, -i ca.crt \
+            && openssl pkcs12 -export -in tls.crt -inkey tls.key -passout pass: -out \"$0/own.p12\" \
+            && pk12util -d \"$store\" -i \"$0/own.p12\" -W ''";
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", import])
+            .arg(profile.path())
+            .current_dir(certificate);
+        let imported = command.output().unwrap();
+        assert!(
+            imported.status.success(),
+            "{imported:?}; Debian's package is libnss3-tools"
+        );
+        // Otherwise the browser waits for its user to choose the certificate.
+        let choice = json!({ "https://127.0.0.1:*,*": { "setting": { "filters": [{}] } } });
+        let settings = json!({ "content_settings": { "exceptions": { "auto_select_certificate": choice } } });
+        let preferences = json!({ "profile": settings }).to_string();
+        fs::write(profile.path().join("Default/Preferences"), preferences).unwrap();
+        Self::start(url, profile)
+    }
+
+    fn start(url: &str, profile: TempDir) -> Self {
         let program = std::env::var("CHROMIUM").unwrap_or_else(|_| "chromium".to_owned());
         let mut command = Command::new("sh");
         command.args(["-c", START, &program]).args(FLAGS);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
+        if profile.path().join(".pki").exists() {
+            command.env("HOME", profile.path());
+        }
         // Chromium's sandbox does not run as root.
         if fs::metadata("/proc/self").unwrap().uid() == 0 {
             command.arg("--no-sandbox");
@@ -140,19 +180,26 @@ impl Chromium {
         text.as_str().unwrap_or_default().to_owned()
     }
 
-    /// Writes a screenshot of each kind of screen into a folder.
+    /// Shows the page on one of the [`SCREENS`](Self::SCREENS).
+    pub fn set_screen(&mut self, (name, width, height): (&str, u32, u32)) {
+        let is_phone = name != "desktop";
+        let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": is_phone });
+        self.call("Emulation.setDeviceMetricsOverride", size);
+    }
+
+    /// Writes a screenshot of the whole page on each kind of screen into a folder.
     pub fn take_screenshots(&mut self, folder: &Path, name: &str) {
-        for (screen, width, height) in [("desktop", 1280, 900), ("phone", 390, 844)] {
-            let is_phone = screen == "phone";
-            let size =
-                json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": is_phone });
-            self.call("Emulation.setDeviceMetricsOverride", size);
+        for screen in Self::SCREENS {
+            self.set_screen(screen);
             for scheme in ["light", "dark"] {
                 let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
                 self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
-                let shot = self.call("Page.captureScreenshot", json!({ "format": "png" }));
+                let height = self.evaluate("document.documentElement.scrollHeight");
+                let clip = json!({ "x": 0, "y": 0, "width": screen.1, "height": height, "scale": 1 });
+                let whole = json!({ "format": "png", "captureBeyondViewport": true, "clip": clip });
+                let shot = self.call("Page.captureScreenshot", whole);
                 let image = STANDARD.decode(shot["data"].as_str().unwrap()).unwrap();
-                fs::write(folder.join(format!("{name}-{screen}-{scheme}.png")), image).unwrap();
+                fs::write(folder.join(format!("{name}-{}-{scheme}.png", screen.0)), image).unwrap();
             }
         }
     }

@@ -4,7 +4,8 @@ use unanimo_proto::v1::{self, branch_status, lock_holder::Holder};
 use unanimo_proto::v1::{participant_status::Health, transaction_status::State};
 
 use super::Diagnosis;
-use crate::commands::cluster::transactions::{abort_reason, decided, round_for_display};
+use crate::commands::cluster::transactions::{abort_reason, decided};
+use crate::commands::text::format_age;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Severity {
@@ -116,8 +117,8 @@ fn of_branch(
         _ => return None,
     };
     let explanation = format!(
-        "{name} has been {work} for {:?} without an answer",
-        round_for_display(branch.since_ms)
+        "{name} has been {work} for {} without an answer",
+        format_age(branch.since_ms)
     );
     let remedy =
         format!("check what delays {name}, such as a slow query or a call to another service{deadline}");
@@ -181,10 +182,7 @@ fn of_silence(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Diagn
     let name = &member.participant;
     Diagnosis::new(
         "slow_participant",
-        format!(
-            "{name} has not answered for {:?}",
-            round_for_display(known.since_ms)
-        ),
+        format!("{name} has not answered for {}", format_age(known.since_ms)),
         format!(
             "check whether {name} is blocked, for example by database locks or a paused process{}",
             deadline(known)
@@ -197,8 +195,8 @@ fn of_silence(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> Diagn
 fn deadline(known: &v1::TransactionStatus) -> String {
     match known.state() {
         State::Voting => format!(
-            "; the transaction aborts in {:?} unless it votes",
-            round_for_display(known.remaining_ms)
+            "; the transaction aborts in {} unless it votes",
+            format_age(known.remaining_ms)
         ),
         _ => String::new(),
     }

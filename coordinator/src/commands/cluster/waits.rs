@@ -1,0 +1,96 @@
+//! The leader's [census](crate::census) of waiting transactions: how it is read, and its words.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+use unanimo_proto::v1::census::{Awaited, Group};
+use unanimo_proto::v1::{self, Census};
+
+use super::transactions::{TransactionQuery, read};
+use super::{Operator, OperatorError};
+use crate::census::{LONG_WAIT, STUCK, WaitCounter};
+use crate::commands::text::{format_age, format_count};
+
+/// How many transactions are counted if the leader cannot count them itself.
+const MAX_LISTED: usize = 1000;
+
+/// Asks the leader until its count is complete, or `patience` has passed.
+pub(super) async fn read_census(leader: &Operator, patience: Duration) -> Result<Census, OperatorError> {
+    let deadline = Instant::now() + patience;
+    let request = v1::GetTransactionsRequest {
+        census: true,
+        ..Default::default()
+    };
+    while let Some(census) = leader.transactions(request.clone()).await?.census {
+        if census.is_complete || Instant::now() >= deadline {
+            return Ok(census);
+        }
+    }
+    // During a rolling upgrade the leader may run an earlier version.
+    let query = TransactionQuery {
+        participant: None,
+        older_than: STUCK,
+        limit: MAX_LISTED,
+    };
+    let (list, mut counter) = (read(leader, &query).await?, WaitCounter::default());
+    list.transactions.iter().for_each(|known| counter.add(known));
+    Ok(counter.census(list.is_complete(), Duration::ZERO))
+}
+
+/// None if no transaction has waited for long.
+pub(super) fn problem(census: &Census) -> Option<String> {
+    (census.count > 0).then(|| {
+        format!(
+            "transactions that have waited for over {LONG_WAIT:?}: {}{}, the oldest for {}. `unanimo transactions --stuck` lists \
+             them, and `unanimo why ID` names the cause",
+            at_least(census),
+            census.count,
+            format_age(census.oldest_ms)
+        )
+    })
+}
+
+pub(super) fn at_least(census: &Census) -> &'static str {
+    if census.is_complete { "" } else { "at least " }
+}
+
+/// A group in words, such as `3 commits for bank, the oldest for 12s: ID`.
+pub(super) fn describe_group(census: &Census, group: &Group) -> String {
+    let (one, many, whom) = match group.awaited() {
+        Awaited::Commit => ("commit", "commits", group.participant.clone()),
+        Awaited::Abort => ("abort", "aborts", group.participant.clone()),
+        Awaited::Vote => (
+            "transaction",
+            "transactions",
+            format!("the vote of {}", group.participant),
+        ),
+        Awaited::Decision | Awaited::Unspecified => ("transaction", "transactions", "a decision".to_owned()),
+    };
+    format!(
+        "{}{} for {whom}, the oldest for {}: {}",
+        at_least(census),
+        format_count(group.count, one, many),
+        format_age(group.oldest_ms),
+        group.oldest_transaction
+    )
+}
+
+pub(super) fn object(census: &Census) -> Value {
+    let groups = census.groups.iter().map(|group| {
+        json!({
+            "awaited": group.awaited().as_str_name().to_lowercase(),
+            "participant": Some(&group.participant).filter(|name| !name.is_empty()),
+            "count": group.count,
+            "oldest_ms": group.oldest_ms,
+            "oldest_transaction": group.oldest_transaction,
+        })
+    });
+    json!({
+        "count": census.count,
+        "is_complete": census.is_complete,
+        "oldest_seconds": census.oldest_ms / 1000,
+        "age_ms": census.age_ms,
+        "groups": groups.collect::<Vec<_>>(),
+    })
+}
