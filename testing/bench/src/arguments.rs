@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bench::loads::Load;
 use bench::program_comparison::MIN_PAIRS;
 use bench::single_point::SinglePoint;
 use bench::{AdapterSettings, BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, Size, Storage};
@@ -15,16 +16,25 @@ use unanimo_core::{ClusterId, ParticipantId};
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
-    /// Print JSON lines; the last one is the summary.
+    /// Print JSON lines.
     #[arg(long)]
     pub(crate) json: bool,
     /// Also write an HTML page with charts.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["single", "retained", "bank"])]
     pub(crate) html: Option<PathBuf>,
-    /// Where the banks keep their accounts. With a database, compare transactions with the same SQL without a
-    /// coordinator.
-    #[arg(long, value_name = "STORAGE", default_value = "journal")]
-    pub(crate) bank: Storage,
+    /// Measure these loads instead of the usual points; all of them if none is named.
+    #[arg(long, value_name = "NAME", num_args = 0.., value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["only", "retained", "http", "html", "pairs", "in_flight", "members", "hot", "nodes", "seconds"])]
+    loads: Option<Vec<Load>>,
+    /// With --loads: the timeout of payments during an overload and beside a dead participant. The duration of
+    /// these loads is proportional to it.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, requires = "loads")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=60))]
+    pub(crate) timeout: u64,
+    /// Where the banks keep their accounts. Default: journal, but postgres for --loads. A database without
+    /// another choice of what to measure stands for --loads.
+    #[arg(long, value_name = "STORAGE")]
+    pub(crate) bank: Option<Storage>,
     #[command(flatten)]
     pub(crate) adapter: AdapterSettings,
     /// Use TLS on all connections. By default TLS is used only to compare it with plain text.
@@ -33,12 +43,11 @@ pub(crate) struct Arguments {
     /// Take the answer to a transaction once it is decided, instead of once the banks have applied it.
     #[arg(long, conflicts_with = "against")]
     pub(crate) early_answer: bool,
-    /// Measure only the most important points, within two minutes.
-    #[arg(long, conflicts_with_all = ["single", "retained"])]
+    /// Measure only the most important points, within two minutes. With --loads: fewer and shorter turns.
+    #[arg(long, conflicts_with_all = ["only", "retained"])]
     pub(crate) quick: bool,
-    /// Number of turns at each point, instead of 5. With a database and without --quick, three times as many
-    /// are run.
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "retained"])]
+    /// Number of turns at each point, instead of 5. With --loads: instead of 9, or 3 with --quick.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
     /// Measure the cost of retaining this many decisions, instead of the usual points.
@@ -51,7 +60,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "MODE")]
     only: Option<PaymentMode>,
     /// A/B comparison: measure one mode (transactions, unless --only names another) alternately with this
-    /// build and the given one.
+    /// build and the given one. With --loads: the other build of the load `no-conflicts`.
     #[arg(long, value_name = "BINARY")]
     pub(crate) against: Option<PathBuf>,
     /// With --against: number of measurements of each build.
@@ -105,6 +114,8 @@ pub(crate) struct BankArguments {
     cluster: ClusterId,
     #[arg(long)]
     listen: String,
+    #[arg(long)]
+    advertise: String,
     #[arg(long, value_delimiter = ',')]
     coordinators: Vec<String>,
     #[arg(long)]
@@ -127,6 +138,7 @@ impl From<BankArguments> for BankConfig {
             name: bank.name,
             cluster: bank.cluster,
             listen: bank.listen,
+            advertise: bank.advertise,
             coordinators: bank.coordinators,
             data: bank.data,
             certificates: bank.certificates,
@@ -137,6 +149,29 @@ impl From<BankArguments> for BankConfig {
 }
 
 impl Arguments {
+    /// The loads that were requested, if any. An empty list stands for all.
+    pub(crate) fn loads(&self) -> Option<&[Load]> {
+        let has_database = self.bank.is_some_and(|bank| bank != Storage::Journal);
+        let is_implied = has_database && self.one().is_none() && self.retained.is_none();
+        self.loads.as_deref().or(is_implied.then_some(&[]))
+    }
+
+    /// Refuses the combinations that depend on more than the presence of two flags.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        if self.against.is_some() && self.loads.is_none() && (self.quick || self.turns.is_some()) {
+            return Err(
+                "--quick and --turns do not apply to --against without --loads; use --seconds and --pairs",
+            );
+        }
+        let is_on_files = self
+            .bank
+            .map_or(self.loads.is_none(), |bank| bank == Storage::Journal);
+        if is_on_files && self.adapter.kind.is_some() {
+            return Err("--kind needs banks in a database; choose one with --bank");
+        }
+        Ok(())
+    }
+
     /// The single point that was requested, if any.
     pub(crate) fn one(&self) -> Option<SinglePoint> {
         Some(SinglePoint {

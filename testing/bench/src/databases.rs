@@ -6,10 +6,6 @@ use clap::{Args, ValueEnum};
 pub(crate) use unanimo_harness::ServerError as DatabaseError;
 use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 
-/// Maximum branches in flight at a bank that uses PostgreSQL. The server needs one prepared-transaction slot
-/// for each.
-pub(crate) const IN_FLIGHT: usize = 1024;
-
 /// Where the banks keep their accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Storage {
@@ -21,20 +17,44 @@ pub enum Storage {
     /// In MariaDB, a server for each bank.
     #[value(name = "mariadb")]
     MariaDb,
+    /// In MySQL, a server for each bank.
+    #[value(name = "mysql")]
+    MySql,
 }
 
-/// The settings of a bank's database adapter. `None` selects the default.
+/// How a bank in a database keeps its promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum BankKind {
+    /// The server prepares the SQL transaction (`PREPARE TRANSACTION` or XA), and keeps its rows locked.
+    Prepared,
+    /// A reservation for each payment, which is confirmed or cancelled after the decision.
+    Reservations,
+}
+
+/// The settings of a bank and of its database adapter. `None` selects the default.
 #[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AdapterSettings {
+    /// With a database: how the banks keep their promises. Default: prepared, but reservations for a single
+    /// point on MariaDB or MySQL.
+    #[arg(long, value_name = "KIND")]
+    pub kind: Option<BankKind>,
+    /// Maximum branches in flight at each bank, instead of the library's default.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub bank_in_flight: Option<u16>,
+    /// Mean time that a bank spends on each operation of a transaction, which bounds its capacity. With
+    /// --loads it applies only to the overload, where the default is 200.
+    #[arg(long, value_name = "MILLISECONDS", value_parser = clap::value_parser!(u16).range(1..))]
+    pub work_ms: Option<u16>,
+    /// With PostgreSQL: a prepared transaction runs the single statement of a plain change, instead of an
+    /// update and an insert. With --loads it always does.
+    #[arg(long)]
+    pub one_statement: bool,
     /// With a database: maximum connections of each bank for operations.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     pub connections: Option<u16>,
     /// With a database: maximum connections of each bank for commits and aborts.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..))]
     pub finishing_connections: Option<u16>,
-    /// With MariaDB: how long a confirm waits for a group commit; 0 disables it. Default 10.
-    #[arg(long, value_name = "MILLISECONDS")]
-    pub confirm_linger_ms: Option<u16>,
 }
 
 /// The connection string of a bank's server.
@@ -60,6 +80,7 @@ impl Storage {
             Self::Journal => "journal",
             Self::Postgres => "postgres",
             Self::MariaDb => "mariadb",
+            Self::MySql => "mysql",
         }
     }
 
@@ -85,22 +106,34 @@ impl Storage {
         Ok(match self {
             Self::Journal => None,
             Self::Postgres => {
-                let slots = IN_FLIGHT.to_string();
                 let settings = [
-                    ("max_prepared_transactions", slots.as_str()),
+                    ("max_prepared_transactions", "1024"),
                     // Enough for large pools: plain transactions use a pool of their own.
                     ("max_connections", "300"),
                 ];
                 let server = PostgresServer::start(&folder, &settings)?;
                 Some(DatabaseServer::Postgres(server))
             }
-            Self::MariaDb => {
-                // The server's default. `MariaDbServer` would set a smaller size, for tests.
-                let server =
-                    MariaDbServer::start_as(Flavor::MariaDb, &folder, &[("innodb-log-file-size", "96M")])?;
+            Self::MariaDb | Self::MySql => {
+                // The servers' defaults. `MariaDbServer` would set a smaller size, for tests.
+                let (flavor, log) = match self {
+                    Self::MySql => (Flavor::MySql, "100M"),
+                    _ => (Flavor::MariaDb, "96M"),
+                };
+                let server = MariaDbServer::start_as(flavor, &folder, &[("innodb-log-file-size", log)])?;
                 Some(DatabaseServer::MariaDb(server))
             }
         })
+    }
+}
+
+impl BankKind {
+    /// The name on the command line.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Prepared => "prepared",
+            Self::Reservations => "reservations",
+        }
     }
 }
 
@@ -108,14 +141,22 @@ impl AdapterSettings {
     /// The command-line arguments for these settings.
     pub(crate) fn arguments(self) -> impl Iterator<Item = String> {
         let values = [
+            ("--bank-in-flight", self.bank_in_flight),
+            ("--work-ms", self.work_ms),
             ("--connections", self.connections),
             ("--finishing-connections", self.finishing_connections),
-            ("--confirm-linger-ms", self.confirm_linger_ms),
         ];
         let set = values
             .into_iter()
             .filter_map(|(name, value)| Some([name.to_owned(), value?.to_string()]));
-        set.flatten()
+        let kind = self.kind.map(|kind| ["--kind", kind.name()].map(str::to_owned));
+        let one_statement = self.one_statement.then(|| "--one-statement".to_owned());
+        set.chain(kind).flatten().chain(one_statement)
+    }
+
+    /// The number of operations on which a bank works at a time. The default is that of the adapters' pools.
+    pub(crate) fn workers(self) -> usize {
+        self.connections.unwrap_or(16).into()
     }
 
     /// Overrides a resource manager's pool sizes with those that are set here.
@@ -138,12 +179,21 @@ impl DatabaseServer {
         }
     }
 
-    /// The command-line arguments that connect a bank to this server.
-    pub(crate) fn arguments(&self) -> [String; 2] {
+    /// The server's address, as `host:port`.
+    pub(crate) fn address(&self) -> String {
         match self {
-            Self::Postgres(server) => ["--postgres".to_owned(), server.url("postgres")],
-            Self::MariaDb(server) => ["--mariadb".to_owned(), server.url("main")],
+            Self::Postgres(server) => server.address(),
+            Self::MariaDb(server) => server.address(),
         }
+    }
+
+    /// The command-line arguments that connect a bank to this server, which the bank reaches at `address`.
+    pub(crate) fn arguments(&self, address: &str) -> [String; 2] {
+        let (flag, url) = match self {
+            Self::Postgres(server) => ("--postgres", server.url("postgres")),
+            Self::MariaDb(server) => ("--mariadb", server.url("main")),
+        };
+        [flag.to_owned(), url.replace(&self.address(), address)]
     }
 }
 
@@ -158,9 +208,12 @@ mod tests {
         for settings in [
             AdapterSettings::default(),
             AdapterSettings {
+                kind: Some(BankKind::Reservations),
+                bank_in_flight: Some(200),
+                work_ms: Some(50),
+                one_statement: true,
                 connections: Some(32),
                 finishing_connections: Some(16),
-                confirm_linger_ms: Some(0),
             },
         ] {
             let command = AdapterSettings::augment_args(Command::new("bank").no_binary_name(true));

@@ -33,7 +33,7 @@ pub struct Figures {
     /// Committed payments.
     #[serde(rename = "made")]
     pub committed: u64,
-    /// Payments that were refused.
+    /// Payments that were refused or aborted, or that timed out.
     pub refused: u64,
     /// Payments a second.
     pub per_second: f64,

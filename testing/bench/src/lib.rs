@@ -4,7 +4,8 @@
 //! For every measured point (a combination of load and cluster size), the module `world` starts coordinators
 //! and banks as separate processes. `load` makes payments in alternating modes: as plain calls to the banks,
 //! and as transactions. `figures` computes the throughput, latency and resource usage of each mode. Figures
-//! are reported only if the balances add up at the end.
+//! are reported only if the balances add up at the end. `loads` builds on these to measure contention, overload, a
+//! dead participant and delayed links.
 
 mod bank;
 mod cluster;
@@ -20,16 +21,16 @@ mod summary;
 mod system;
 
 pub mod http_cost;
+pub mod loads;
 pub mod program_comparison;
 pub mod retention_cost;
 pub mod single_point;
-pub mod sql_comparison;
 
 pub use bank::{BankConfig, ServingError, serve as serve_bank};
 pub use cluster::coordinator::{CoordinatorError, serve as serve_coordinator};
 pub use cluster::testbed::TestbedError;
 pub use cluster::world::{ClusterSettings, MAX_MEMBERS, Size};
-pub use databases::{AdapterSettings, DatabaseUrl, Storage};
+pub use databases::{AdapterSettings, BankKind, DatabaseUrl, Storage};
 pub use experiments::interleaving::MembersTurn;
 pub use experiments::leader_kill::{Kill, LeaderKills};
 pub use experiments::point::{Point, PointResult, Turns};

@@ -6,11 +6,11 @@ use std::fmt::Display;
 use std::fs;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
+use std::time::Duration;
 
+use bench::loads::LoadPlan;
 use bench::program_comparison::Comparison;
-use bench::{
-    ClusterSettings, Plan, Storage, folder_on_disk, http_cost, retention_cost, single_point, sql_comparison,
-};
+use bench::{ClusterSettings, Plan, folder_on_disk, http_cost, retention_cost, single_point};
 use clap::Parser as _;
 use serde::Serialize;
 use unanimo_coordinator::until_terminated;
@@ -72,16 +72,36 @@ async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
 }
 
 async fn run(arguments: Arguments) -> Result<(), AnyError> {
+    arguments.check()?;
     let executable = std::env::current_exe()?;
     let settings = ClusterSettings {
         folder: folder_on_disk(arguments.data.as_deref(), &executable)?,
         executable,
-        storage: arguments.bank,
+        storage: arguments.bank.unwrap_or_default(),
         adapter: arguments.adapter,
         tls: arguments.tls,
         early_answer: arguments.early_answer,
+        proxies: false,
     };
     let progress = |message: &str| drop(writeln!(io::stderr(), "bench: {message}"));
+    if let Some(loads) = arguments.loads() {
+        let plan = LoadPlan {
+            storage: arguments.bank,
+            quick: arguments.quick,
+            turns: arguments.turns.map(usize::from),
+            timeout: Duration::from_secs(arguments.timeout),
+            against: arguments.against.clone(),
+        };
+        // Prints the rows of each load at once, so that they are not lost if a later one fails.
+        for (load, storage) in plan.select(loads, settings.adapter.kind)? {
+            progress(load.name());
+            let rows = plan.measure(load, storage, &settings).await;
+            for row in rows.map_err(|error| error as AnyError)? {
+                print(&row, arguments.json)?;
+            }
+        }
+        return Ok(());
+    }
     let mut plan = if arguments.quick {
         Plan::quick()
     } else {
@@ -109,10 +129,6 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
     if let Some(decisions) = arguments.retained {
         let retained = retention_cost::measure(&settings, decisions, plan.turns, progress).await?;
         return print(&retained, arguments.json);
-    }
-    if settings.storage != Storage::Journal {
-        let compared = sql_comparison::measure(&settings, &plan, progress).await?;
-        return print_lines(&compared, compared.to_json_lines(), arguments.json);
     }
     let results = bench::run(&settings, &plan, progress).await?;
     // Prints the figures first, so that they are not lost if writing the HTML page fails.

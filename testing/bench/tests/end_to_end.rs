@@ -91,52 +91,143 @@ fn a_comparison_fails_if_the_other_build_prints_no_figures() {
     assert!(error.contains("14 is not in 15.."), "{error}");
 }
 
+/// The rows of one short turn of these loads. A run that ends with rows has passed its audit.
+fn rows(loads: &str, arguments: &[&str]) -> Vec<serde_json::Value> {
+    let data = folder();
+    let short = [
+        "--loads",
+        loads,
+        "--quick",
+        "--turns",
+        "1",
+        "--timeout",
+        "2",
+        "--json",
+    ];
+    let output = bench(data.path(), &[&short, arguments].concat());
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let left = std::fs::read_dir(data.path()).unwrap().count();
+    assert_eq!(left, 0, "the run left its data behind");
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
+}
+
+/// A detail of the first row with this in its name.
+fn detail(rows: &[serde_json::Value], name: &str, detail: &str) -> f64 {
+    let row = rows
+        .iter()
+        .find(|row| row["name"].as_str().unwrap().contains(name));
+    let value = row.and_then(|row| row["details"][detail].as_f64());
+    value.unwrap_or_else(|| panic!("no {detail} of {name} in {rows:#?}"))
+}
+
 #[test]
-fn banks_in_postgresql_are_compared_with_the_same_sql() {
+fn closed_loops_are_measured_with_each_number_of_clients() {
+    let rows = rows("contention,interactive", &["--bank", "journal"]);
+    let payments = |name: &str| detail(&rows, name, "commits") + detail(&rows, name, "aborts");
+    for mode in ["one-shot", "interactive"] {
+        for load in ["one row, 2", "one row, 8", "one row, 32", "ten rows, 32"] {
+            assert!(payments(&format!("{mode}, {load} clients")) > 0.0);
+        }
+    }
+    assert!(payments("interactive, 10,000 rows, 256 clients") > 0.0);
+}
+
+#[test]
+fn an_overload_exceeds_what_the_banks_can_take() {
+    // Two workers of at least 150 ms.
+    let rows = rows("overload", &["--bank", "postgres", "--connections", "2"]);
+    assert_eq!(rows.len(), 8);
+    for mode in ["one-shot", "interactive"] {
+        let name = format!("{mode}, 10 times the capacity");
+        assert!(detail(&rows, &name, "capacity") <= 16.0, "{rows:#?}");
+        let failed = detail(&rows, &name, "refusals") + detail(&rows, &name, "timeouts");
+        assert!(failed > 0.0, "{rows:#?}");
+    }
+}
+
+#[test]
+fn payments_that_name_a_dead_bank_fail_and_are_audited() {
+    let rows = rows("dead-participant", &["--bank", "journal"]);
+    for mode in ["one-shot", "interactive"] {
+        let name = format!("{mode}, beside the dead bank: share of aborts");
+        let detail = |key| detail(&rows, &name, key);
+        // The bank is dead for the last two of three seconds.
+        assert!(detail("aborts_naming_it") >= detail("per_second"), "{rows:#?}");
+        assert_eq!(detail("commits") + detail("aborts"), 3.0 * detail("per_second"));
+    }
+}
+
+#[test]
+fn round_trips_are_counted_with_and_without_a_key() {
+    let rows = rows("delay", &["--bank", "postgres"]);
+    for name in ["one-shot with a key:", "one-shot:", "interactive:"] {
+        // A lower bound, which no stall can break: a vote with its statement, the decision, and the commit.
+        assert!(detail(&rows, name, "delayed_ms") >= 6.0 * 20.0, "{rows:#?}");
+    }
+}
+
+#[test]
+fn banks_in_postgresql_are_compared_with_plain_statements() {
     compare_with_sql("postgres");
 }
 
 #[test]
-fn banks_in_mariadb_are_compared_with_the_same_sql() {
+fn banks_in_mariadb_are_compared_with_plain_statements() {
     compare_with_sql("mariadb");
 }
 
 fn compare_with_sql(bank: &str) {
-    let data = folder();
-    let output = bench(
-        data.path(),
-        &["--bank", bank, "--quick", "--turns", "1", "--json"],
+    let rows = rows("prepared,reservations,forced-writes", &["--bank", bank]);
+    let loads: Vec<_> = rows.iter().map(|row| row["load"].as_str().unwrap()).collect();
+    let expected = [
+        "prepared",
+        "prepared",
+        "reservations",
+        "reservations",
+        "forced-writes",
+    ];
+    assert_eq!(loads, expected);
+    assert!(
+        rows.iter().all(|row| row["median"].as_f64() > Some(0.0)),
+        "{rows:#?}"
     );
-    let (text, error) = (
-        String::from_utf8(output.stdout).unwrap(),
-        String::from_utf8_lossy(&output.stderr),
-    );
-    assert!(output.status.success(), "{error}");
-    let summary: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
-    for ratio in [
-        "ratio_prepared_16",
-        "ratio_prepared_64",
-        "ratio_plain_16",
-        "ratio_plain_64",
-        "ratio_latency_1",
-    ] {
-        assert!(summary[ratio].as_f64() > Some(0.0), "{ratio}: {summary}");
-        assert_eq!(summary[ratio], summary["spread"][ratio]["median"]);
-    }
-    let lines = text.lines().map(serde_json::from_str::<serde_json::Value>);
-    let modes: Vec<_> = lines
-        .clone()
-        .take(3)
-        .map(|line| line.unwrap()["way"].take())
-        .collect();
-    assert_eq!(modes, ["baseline", "prepared", "unanimo"]);
-    let server =
-        lines.map(|line| line.unwrap()["processes"]["bank-00-server"]["cpu_seconds_per_1000"].as_f64());
-    assert!(server.flatten().sum::<f64>() > 0.0, "{text}");
+    assert!(detail(&rows, "64 clients", "cpu_us_databases") > 0.0);
     // The figure may be above 1, because the server's few background writes count, too. It may be below 1,
     // because a background write may flush a promise, which then needs no forced write of its own.
-    let forced = summary["forced_writes_per_promise"].as_f64().unwrap();
-    assert!((0.9..1.5).contains(&forced), "{summary}");
-    let left = std::fs::read_dir(data.path()).unwrap().count();
-    assert_eq!(left, 0, "the servers left their data behind");
+    let forced = rows[rows.len() - 1]["median"].as_f64().unwrap();
+    assert!((0.9..1.5).contains(&forced), "{rows:#?}");
+}
+
+#[test]
+fn banks_in_mariadb_take_interactive_calls_with_xa() {
+    let arguments = "--only ordered --bank mariadb --kind prepared --in-flight 1 --seconds 1";
+    let output = bench(folder().path(), &arguments.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_load_that_does_not_apply_is_refused() {
+    let data = folder();
+    for (arguments, expected) in [
+        ("--loads reservations --bank journal", "needs banks in a database"),
+        ("--loads no-conflicts", "needs another build"),
+        (
+            "--only unanimo --kind reservations",
+            "--kind needs banks in a database",
+        ),
+    ] {
+        let output = bench(data.path(), &arguments.split(' ').collect::<Vec<_>>());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains(expected),
+            "{arguments}: {error}"
+        );
+    }
 }

@@ -1,12 +1,14 @@
 //! Changes in JSON, which is the only form that a transaction over HTTP can have.
 
 use bytes::Bytes;
+use reference_bank::Operation;
 use reference_bank::bank::Bank;
 use serde::{Deserialize, Serialize};
 use unanimo_core::TransactionId;
 use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager};
 
 use super::to_operation;
+use super::work::Work;
 
 /// Adds a signed amount to an account.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -15,17 +17,22 @@ pub(crate) struct JsonChange {
     pub(crate) amount: i64,
 }
 
-/// A bank that takes a [`JsonChange`] beside its own operations, none of which begins with a brace.
-pub(super) struct JsonBank(pub(super) Bank);
+/// Reads a [`JsonChange`]. `None` for a bank's own operations, none of which begins with a brace.
+pub(super) fn read_change(operation: &[u8]) -> Option<Operation> {
+    if !operation.starts_with(b"{") {
+        return None;
+    }
+    let JsonChange { account, amount } = serde_json::from_slice(operation).ok()?;
+    to_operation(account, amount).ok()
+}
+
+/// A bank on files that takes a [`JsonChange`] beside its own operations, and does its [`Work`] for each.
+pub(super) struct JsonBank(pub(super) Bank, pub(super) Work);
 
 impl ResourceManager for JsonBank {
-    async fn prepare(&self, id: TransactionId, mut operation: Bytes) -> Result<Preparation, ResourceError> {
-        if operation.starts_with(b"{")
-            && let Ok(JsonChange { account, amount }) = serde_json::from_slice(&operation)
-            && let Ok(change) = to_operation(account, amount)
-        {
-            operation = change.encode();
-        }
+    async fn prepare(&self, id: TransactionId, operation: Bytes) -> Result<Preparation, ResourceError> {
+        let operation = read_change(&operation).map_or(operation, |change| change.encode());
+        self.1.perform().await;
         self.0.prepare(id, operation).await
     }
 

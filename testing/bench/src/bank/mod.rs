@@ -21,10 +21,11 @@ mod on_postgres;
 mod plain_sql;
 mod service;
 mod serving;
+mod work;
 
 use reference_bank::{AccountId, BankName, Cents, Operation};
 use tonic::Status;
-use unanimo_postgres::BoxError;
+use unanimo_postgres::{BoxError, Vote};
 
 pub(crate) use json::JsonChange;
 pub(crate) use on_mariadb::MariaDbBank;
@@ -73,9 +74,20 @@ fn account_and_amount(operation: Operation) -> (u32, i64) {
 
 /// Decodes the operation of a branch at a bank in a database, whose statements change one account.
 fn decode_change(bytes: &[u8]) -> Result<Operation, BoxError> {
+    if let Some(change) = json::read_change(bytes) {
+        return Ok(change);
+    }
     match Operation::decode(bytes)? {
         Operation::Transfer { .. } => Err("this bank takes only debits and credits".into()),
         change => Ok(change),
+    }
+}
+
+/// The result of a call within an interactive transaction, which refuses with an error instead of a vote.
+fn to_result(vote: Vote) -> Result<(), BoxError> {
+    match vote {
+        Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly => Ok(()),
+        Vote::No { reason } => Err(reason.into()),
     }
 }
 

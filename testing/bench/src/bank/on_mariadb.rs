@@ -1,8 +1,7 @@
-//! The bank on MariaDB. It makes a change either as a reservation within a Unanimo transaction, or in a plain
-//! SQL transaction.
+//! The bank on MariaDB or MySQL. It makes a change as a reservation, in an XA transaction, or with a plain
+//! statement.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use reference_bank::Operation;
 use tonic::{Request, Response, Status};
@@ -10,39 +9,49 @@ use unanimo_core::TransactionId;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{Conn, Error, Opts, OptsBuilder};
 use unanimo_mariadb::{
-    BoxError, ConnectError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote,
+    BoxError, ConnectError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote, Xa,
 };
-use unanimo_participant::ParticipantOptions;
+use unanimo_participant::{Enlistment, ParticipantOptions};
 
-use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
-use super::{account_and_amount, decode_change};
+use super::plain_sql::{PlainConnection, PlainConnections, REFUSED, failed, not_interactive};
+use super::work::Work;
+use super::{account_and_amount, decode_change, to_operation, to_result};
 use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
     create table accounts (account int unsigned primary key, balance bigint not null check (balance >= 0));
-    create table changes (id binary(16) primary key, account int unsigned not null, amount bigint not null)";
+    create table changes (id binary(16) primary key, account int unsigned not null, amount bigint not null);
+    create table postings like changes";
+/// These servers cannot update and insert in one statement, except through a trigger. It is on a table of its
+/// own, because a reservation inserts into `changes` and updates the account in separate steps.
+const TRIGGER: &str = "
+    create trigger post before insert on postings for each row begin
+        update accounts set balance = balance + new.amount where account = new.account and balance + new.amount >= 0;
+        if row_count() = 0 then signal sqlstate '45000'; end if;
+    end";
+/// The SQLSTATE with which [`TRIGGER`] refuses a change.
+const TRIGGER_REFUSED: &str = "45000";
+const POST: &str = "insert into postings values (?, ?, ?)";
 const UPDATE: &str = "update accounts set balance = balance + ? where account = ? and balance + ? >= 0";
 const INSERT: &str = "insert into changes values (?, ?, ?)";
 /// Inserts no row if the account does not exist.
 const INSERT_CREDIT: &str = "insert into changes select ?, account, ? from accounts where account = ?";
 const DELETE: &str = "delete from changes where id = ?";
 
-const CONFIRM_LINGER_MS: u16 = 10;
-
 /// A bank whose accounts are in MariaDB. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct MariaDbBank {
-    pub(crate) accounts: Reservations<AccountReservation>,
+    /// The resource manager, if it takes part in interactive transactions.
+    xa: Option<Xa>,
     plain: Arc<PlainConnections<Conn>>,
+    work: Work,
 }
 
 /// Runs the operation of a branch as a reservation. A debit changes the balance when it is reserved, and a
 /// credit when it is confirmed, so that no transaction can spend money from an undecided transaction. Either
 /// kind runs one `update` and one `insert` in total, like a plain change.
-pub(crate) struct AccountReservation {
-    confirm_linger: Option<Duration>,
-}
+pub(crate) struct AccountReservation(Work);
 
 impl Reservation for AccountReservation {
     type Operation = Vec<u8>;
@@ -53,6 +62,7 @@ impl Reservation for AccountReservation {
 
     async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
         let (id, change) = (sql.transaction(), decode_change(operation)?);
+        self.0.perform().await;
         let is_possible = match change.debited().is_some() {
             true => update(sql, change).await?,
             false => insert_credit(sql, id, change).await?,
@@ -77,10 +87,6 @@ impl Reservation for AccountReservation {
         let id = sql.transaction().as_u128().to_be_bytes();
         Ok(sql.exec_drop(DELETE, (&id[..],)).await?)
     }
-
-    fn confirm_linger(&self) -> Option<Duration> {
-        self.confirm_linger
-    }
 }
 
 /// Changes the balance. False if there is no such account, or too little money.
@@ -104,39 +110,76 @@ async fn insert_credit(sql: &mut Conn, id: TransactionId, change: Operation) -> 
     Ok(sql.affected_rows() == 1)
 }
 
+/// Makes a change in the XA transaction of a branch.
+async fn apply_change(mut sql: Sql, change: Operation, work: Work) -> Result<Vote, BoxError> {
+    work.perform().await;
+    let id = sql.transaction();
+    let is_applied = PlainConnection::change(&mut *sql, id, change).await?;
+    Ok(if is_applied { Vote::Yes } else { Vote::no(REFUSED) })
+}
+
 impl MariaDbBank {
-    /// Connects the resource manager of this participant.
-    pub(crate) async fn connect(
+    /// Connects a bank that makes a reservation for each change, and returns its resource manager, too.
+    pub(crate) async fn with_reservations(
         url: &str,
         participant: &ParticipantOptions,
         adapter: AdapterSettings,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<(Self, Reservations<AccountReservation>), ConnectError> {
+        let (bank, server) = Self::connect(url, participant, adapter).await?;
+        let reservation = AccountReservation(bank.work.clone());
+        Ok((bank, server.reservation(reservation)))
+    }
+
+    /// Connects a bank that makes each change in an XA transaction, and returns its resource manager, too.
+    pub(crate) async fn with_xa(
+        url: &str,
+        participant: &ParticipantOptions,
+        adapter: AdapterSettings,
+    ) -> Result<(Self, Xa), ConnectError> {
+        let (mut bank, server) = Self::connect(url, participant, adapter).await?;
+        let work = bank.work.clone();
+        let xa = server.xa().await?.operation_bytes(move |sql, operation| {
+            let work = work.clone();
+            async move { apply_change(sql, decode_change(&operation)?, work).await }
+        });
+        bank.xa = Some(xa.clone());
+        Ok((bank, xa))
+    }
+
+    async fn connect(
+        url: &str,
+        participant: &ParticipantOptions,
+        adapter: AdapterSettings,
+    ) -> Result<(Self, MariaDb), ConnectError> {
         let mut options = MariaDbOptions::new(url, participant);
         adapter.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
         let connections = options.connections + options.finishing_connections;
-        let linger_ms = adapter.confirm_linger_ms.unwrap_or(CONFIRM_LINGER_MS);
-        let confirm_linger = (linger_ms > 0).then(|| Duration::from_millis(linger_ms.into()));
-        Ok(Self {
-            accounts: MariaDb::connect_with(options)
-                .await?
-                .reservation(AccountReservation { confirm_linger }),
+        let bank = Self {
+            xa: None,
             plain: Arc::new(PlainConnections::new(url, connections)),
-        })
+            work: Work::new(adapter),
+        };
+        Ok((bank, MariaDb::connect_with(options).await?))
     }
 
     /// Creates the tables, and opens accounts with this balance.
     pub(crate) async fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), Error> {
         let mut sql = Conn::connect(&self.plain.url).await?;
         sql.query_drop(SCHEMA).await?;
-        let last = accounts.saturating_sub(1);
-        let insert = format!("insert into accounts select seq, {balance} from seq_0_to_{last}");
+        sql.query_drop(TRIGGER).await?;
+        let rows: Vec<_> = (0..accounts)
+            .map(|account| format!("({account}, {balance})"))
+            .collect();
+        let insert = format!("insert into accounts values {}", rows.join(", "));
         sql.query_drop(insert).await?;
         sql.disconnect().await
     }
 
     async fn totals(&self) -> Result<(u64, u64), Error> {
         let mut sql = Conn::connect(&self.plain.url).await?;
-        let query = "select cast(sum(balance) as unsigned), (select count(*) from changes) from accounts";
+        let query = "
+            select cast(sum(balance) as unsigned), (select count(*) from changes) + (select count(*) from postings)
+            from accounts";
         let totals = sql.query_first(query).await?;
         sql.disconnect().await?;
         Ok(totals.unwrap_or_default())
@@ -153,31 +196,12 @@ impl PlainConnection for Conn {
         Self::new(opts).await
     }
 
-    async fn change(&mut self, id: TransactionId, change: Operation, commit: Commit) -> Result<bool, Error> {
-        let (begin, roll_back) = match commit {
-            Commit::OnePhase => ("start transaction".to_owned(), "rollback".to_owned()),
-            Commit::TwoPhase => (
-                format!("xa start '{id}'"),
-                format!("xa end '{id}'; xa rollback '{id}'"),
-            ),
-        };
-        self.query_drop(begin).await?;
-        if !update(self, change).await? {
-            self.query_drop(roll_back).await?;
-            return Ok(false);
+    async fn change(&mut self, id: TransactionId, change: Operation) -> Result<bool, Error> {
+        let (id, (account, amount)) = (id.as_u128().to_be_bytes(), account_and_amount(change));
+        match self.exec_drop(POST, (&id[..], account, amount)).await {
+            Err(Error::Server(error)) if error.state == TRIGGER_REFUSED => Ok(false),
+            posted => posted.map(|()| true),
         }
-        insert(self, id, change).await?;
-        match commit {
-            Commit::OnePhase => self.query_drop("commit").await?,
-            Commit::TwoPhase => {
-                self.query_drop(format!("xa end '{id}'; xa prepare '{id}'"))
-                    .await?;
-                // Uses the connection that ran `xa prepare`, without a reset in between. Otherwise the server
-                // would lose the commit.
-                self.query_drop(format!("xa commit '{id}'")).await?;
-            }
-        }
-        Ok(true)
     }
 }
 
@@ -196,23 +220,20 @@ impl bank_server::Bank for MariaDbBank {
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::OnePhase).await
-    }
-
-    async fn change_in_two_phases(
-        &self,
-        request: Request<wire::ChangePlainlyRequest>,
-    ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::TwoPhase).await
+        self.plain.change(request).await
     }
 
     async fn change_within(
         &self,
-        _: Request<wire::ChangeWithinRequest>,
+        request: Request<wire::ChangeWithinRequest>,
     ) -> Result<Response<wire::ChangeWithinReply>, Status> {
-        Err(Status::unimplemented(
-            "banks in MariaDB do not support interactive transactions; choose another storage with --bank",
-        ))
+        let xa = self.xa.as_ref().ok_or_else(not_interactive)?;
+        let enlistment = Enlistment::of(&request)?.clone();
+        let wire::ChangeWithinRequest { account, amount } = request.into_inner();
+        let (change, work) = (to_operation(account, amount)?, self.work.clone());
+        let queries = async move |sql| to_result(apply_change(sql, change, work).await?);
+        xa.join(&enlistment, queries).await?;
+        Ok(Response::new(wire::ChangeWithinReply {}))
     }
 
     async fn get_totals(

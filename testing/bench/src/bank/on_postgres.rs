@@ -1,5 +1,5 @@
-//! The bank on PostgreSQL. It runs the same SQL either within a Unanimo transaction, or in a plain SQL
-//! transaction.
+//! The bank on PostgreSQL. It makes a change in a prepared transaction, as a reservation, or with a plain
+//! statement.
 
 use std::sync::Arc;
 
@@ -9,11 +9,14 @@ use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
 use unanimo_participant::{Enlistment, ParticipantOptions};
 use unanimo_postgres::tokio_postgres::{Client, Error, NoTls, Statement, connect};
-use unanimo_postgres::{BoxError, ConnectError, Postgres, PostgresOptions, Sql, Vote};
+use unanimo_postgres::{
+    BoxError, ConnectError, Postgres, PostgresOptions, Reservation, Reservations, Sql, Vote,
+};
 
-use super::plain_sql::{Commit, PlainConnection, PlainConnections, REFUSED, failed};
-use super::{account_and_amount, decode_change, to_operation};
-use crate::databases::AdapterSettings;
+use super::plain_sql::{PlainConnection, PlainConnections, REFUSED, failed, not_interactive};
+use super::work::Work;
+use super::{account_and_amount, decode_change, to_operation, to_result};
+use crate::databases::{AdapterSettings, BankKind};
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
@@ -21,12 +24,23 @@ const SCHEMA: &str = "
     create table changes (id uuid primary key, account int not null, amount bigint not null)";
 const UPDATE: &str = "update accounts set balance = balance + $2 where account = $1 and balance + $2 >= 0";
 const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
+/// Inserts no row if the account does not exist.
+const INSERT_CREDIT: &str =
+    "insert into changes select $1::text::uuid, account, $3 from accounts where account = $2";
+const DELETE: &str = "delete from changes where id = $1::text::uuid";
+/// [`UPDATE`] and [`INSERT`] in one statement.
+const CHANGE: &str = "
+    with changed as (
+        update accounts set balance = balance + $3 where account = $2 and balance + $3 >= 0 returning account)
+    insert into changes select $1::text::uuid, account, $3 from changed";
 
 /// A bank whose accounts are in PostgreSQL. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct PostgresBank {
     pub(crate) postgres: Postgres,
     plain: Arc<PlainConnections<PlainPostgres>>,
+    settings: AdapterSettings,
+    work: Work,
 }
 
 impl PostgresBank {
@@ -39,10 +53,24 @@ impl PostgresBank {
         let mut options = PostgresOptions::new(url, participant);
         adapter.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
         let connections = options.connections + options.finishing_connections;
+        let work = Work::new(adapter);
+        let shared = work.clone();
+        let run = async move |sql: &mut Sql, operation: Bytes| {
+            apply_change(sql, decode_change(&operation)?, &shared, adapter.one_statement).await
+        };
         Ok(Self {
             postgres: Postgres::connect_with(options).await?.operation_bytes(run),
             plain: Arc::new(PlainConnections::new(url, connections)),
+            settings: adapter,
+            work,
         })
+    }
+
+    /// The resource manager of a bank that makes a reservation for each change.
+    pub(crate) fn reservations(&self) -> Reservations<AccountReservation> {
+        self.postgres
+            .clone()
+            .reservation(AccountReservation(self.work.clone()))
     }
 
     /// Creates the tables, and opens accounts with this balance.
@@ -56,36 +84,79 @@ impl PostgresBank {
     }
 }
 
-/// Runs the operation of a branch in a one-shot transaction.
-async fn run(sql: &mut Sql, operation: Bytes) -> Result<Vote, BoxError> {
-    apply_change(sql, decode_change(&operation)?).await
+/// Makes a change in the SQL transaction of a branch.
+async fn apply_change(
+    sql: &Sql,
+    change: Operation,
+    work: &Work,
+    one_statement: bool,
+) -> Result<Vote, BoxError> {
+    work.perform().await;
+    let is_applied = match one_statement {
+        true => record(sql, CHANGE, change).await?,
+        false => update(sql, change).await? && record(sql, INSERT, change).await?,
+    };
+    Ok(if is_applied { Vote::Yes } else { Vote::no(REFUSED) })
 }
 
-async fn apply_change(sql: &Sql, change: Operation) -> Result<Vote, BoxError> {
+/// Changes the balance. False if there is no such account, or too little money.
+async fn update(sql: &Sql, change: Operation) -> Result<bool, Error> {
     let (account, amount) = account_and_amount(change);
-    let account = account.cast_signed();
-    if sql.execute(UPDATE, &[&account, &amount]).await? == 0 {
-        return Ok(Vote::no(REFUSED));
-    }
-    let id = sql.transaction().to_string();
-    sql.execute(INSERT, &[&id, &account, &amount]).await?;
-    Ok(Vote::Yes)
+    Ok(sql.execute(UPDATE, &[&account.cast_signed(), &amount]).await? == 1)
 }
 
-/// Applies the change of a call that has joined an interactive transaction. A refusal is returned as an
-/// error, not as a vote.
-async fn apply_joined(sql: &mut Sql, change: Operation) -> Result<(), BoxError> {
-    match apply_change(sql, change).await? {
-        Vote::Yes | Vote::YesWith(_) | Vote::ReadOnly => Ok(()),
-        Vote::No { reason } => Err(reason.into()),
+/// Runs a statement that inserts the change under the id of its transaction. False if it inserts no row.
+async fn record(sql: &Sql, statement: &str, change: Operation) -> Result<bool, Error> {
+    let (id, (account, amount)) = (sql.transaction().to_string(), account_and_amount(change));
+    Ok(sql
+        .execute(statement, &[&id, &account.cast_signed(), &amount])
+        .await?
+        == 1)
+}
+
+/// Runs the operation of a branch as a reservation, in the same steps as the bank on MariaDB.
+pub(crate) struct AccountReservation(Work);
+
+impl Reservation for AccountReservation {
+    type Operation = Vec<u8>;
+
+    fn read(operation: &[u8]) -> Result<Vec<u8>, BoxError> {
+        Ok(operation.to_vec())
+    }
+
+    async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
+        let change = decode_change(operation)?;
+        self.0.perform().await;
+        let is_possible = match change.debited().is_some() {
+            true => update(sql, change).await?,
+            false => record(sql, INSERT_CREDIT, change).await?,
+        };
+        Ok(if is_possible { Vote::Yes } else { Vote::no(REFUSED) })
+    }
+
+    async fn confirm(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
+        let change = decode_change(operation)?;
+        match change.debited().is_some() {
+            true => record(sql, INSERT, change).await?,
+            false => update(sql, change).await?,
+        };
+        Ok(())
+    }
+
+    async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
+        if let Operation::Debit { account, amount } = decode_change(operation)? {
+            update(sql, Operation::Credit { account, amount }).await?;
+            return Ok(());
+        }
+        sql.execute(DELETE, &[&sql.transaction().to_string()]).await?;
+        Ok(())
     }
 }
 
-/// A connection for plain transactions, with its prepared statements.
+/// A connection for plain changes, with its prepared statement.
 struct PlainPostgres {
     client: Client,
-    update: Statement,
-    insert: Statement,
+    change: Statement,
 }
 
 impl PlainConnection for PlainPostgres {
@@ -93,36 +164,18 @@ impl PlainConnection for PlainPostgres {
 
     async fn connect(url: &str) -> Result<Self, Error> {
         let client = client(url).await?;
-        Ok(Self {
-            update: client.prepare(UPDATE).await?,
-            insert: client.prepare(INSERT).await?,
-            client,
-        })
+        let change = client.prepare(CHANGE).await?;
+        Ok(Self { client, change })
     }
 
-    async fn change(&mut self, id: TransactionId, change: Operation, commit: Commit) -> Result<bool, Error> {
+    async fn change(&mut self, id: TransactionId, change: Operation) -> Result<bool, Error> {
         let (account, amount) = account_and_amount(change);
-        let (client, account) = (&self.client, account.cast_signed());
-        client.batch_execute("begin").await?;
-        if client.execute(&self.update, &[&account, &amount]).await? == 0 {
-            client.batch_execute("rollback").await?;
-            return Ok(false);
-        }
-        let values = (id.to_string(), account, amount);
-        client
-            .execute(&self.insert, &[&values.0, &values.1, &values.2])
-            .await?;
-        match commit {
-            Commit::OnePhase => client.batch_execute("commit").await?,
-            Commit::TwoPhase => {
-                let prepare = format!("prepare transaction 'plain/{id}'");
-                client.batch_execute(&prepare).await?;
-                client
-                    .batch_execute(&format!("commit prepared 'plain/{id}'"))
-                    .await?;
-            }
-        }
-        Ok(true)
+        let (id, account) = (id.to_string(), account.cast_signed());
+        Ok(self
+            .client
+            .execute(&self.change, &[&id, &account, &amount])
+            .await?
+            == 1)
     }
 }
 
@@ -149,25 +202,22 @@ impl bank_server::Bank for PostgresBank {
         &self,
         request: Request<wire::ChangePlainlyRequest>,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::OnePhase).await
-    }
-
-    async fn change_in_two_phases(
-        &self,
-        request: Request<wire::ChangePlainlyRequest>,
-    ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        self.plain.change(request, Commit::TwoPhase).await
+        self.plain.change(request).await
     }
 
     async fn change_within(
         &self,
         request: Request<wire::ChangeWithinRequest>,
     ) -> Result<Response<wire::ChangeWithinReply>, Status> {
+        if self.settings.kind.is_some_and(|kind| kind != BankKind::Prepared) {
+            return Err(not_interactive());
+        }
         let enlistment = Enlistment::of(&request)?.clone();
         let wire::ChangeWithinRequest { account, amount } = request.into_inner();
         let change = to_operation(account, amount)?;
+        let (work, one_statement) = (self.work.clone(), self.settings.one_statement);
         let joined = self.postgres.join(&enlistment, async move |sql: &mut Sql| {
-            apply_joined(sql, change).await
+            to_result(apply_change(sql, change, &work, one_statement).await?)
         });
         joined.await?;
         Ok(Response::new(wire::ChangeWithinReply {}))

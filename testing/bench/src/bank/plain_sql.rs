@@ -1,4 +1,5 @@
-//! Changes in plain SQL transactions, without a coordinator.
+//! Changes without a coordinator, in the fastest form that SQL has: one prepared statement in autocommit mode,
+//! which takes one round trip.
 
 use std::error::Error;
 use std::sync::{Mutex, PoisonError};
@@ -14,11 +15,9 @@ use crate::wire;
 /// Why a change is refused.
 pub(super) const REFUSED: &str = "unknown account, or insufficient funds";
 
-/// How the server commits a plain transaction.
-#[derive(Clone, Copy)]
-pub(super) enum Commit {
-    OnePhase,
-    TwoPhase,
+/// The answer to a call within an interactive transaction, from a bank of a kind that has none.
+pub(super) fn not_interactive() -> Status {
+    Status::unimplemented("only banks with --kind prepared take part in interactive transactions")
 }
 
 pub(super) trait PlainConnection: Sized + Send {
@@ -31,7 +30,6 @@ pub(super) trait PlainConnection: Sized + Send {
         &mut self,
         id: TransactionId,
         change: Operation,
-        commit: Commit,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
@@ -56,7 +54,6 @@ impl<C: PlainConnection> PlainConnections<C> {
     pub(super) async fn change(
         &self,
         request: Request<wire::ChangePlainlyRequest>,
-        commit: Commit,
     ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
         let (id, change) = read_plain_change(&request.into_inner())?;
         // The semaphore is never closed.
@@ -66,7 +63,7 @@ impl<C: PlainConnection> PlainConnections<C> {
             Some(connection) => connection,
             None => C::connect(&self.url).await.map_err(failed)?,
         };
-        let is_applied = connection.change(id, change, commit).await.map_err(failed)?;
+        let is_applied = connection.change(id, change).await.map_err(failed)?;
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.push(connection);
         match is_applied {

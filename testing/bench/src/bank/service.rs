@@ -53,15 +53,6 @@ impl bank_server::Bank for Bank {
         Ok(Response::new(wire::ChangePlainlyReply {}))
     }
 
-    async fn change_in_two_phases(
-        &self,
-        _: Request<wire::ChangePlainlyRequest>,
-    ) -> Result<Response<wire::ChangePlainlyReply>, Status> {
-        Err(Status::unimplemented(
-            "this bank has no database that could prepare a change; choose one with --bank",
-        ))
-    }
-
     async fn change_within(
         &self,
         request: Request<wire::ChangeWithinRequest>,

@@ -19,8 +19,9 @@ use unanimo_transport::{Keepalive, SystemClock, TcpConnector};
 
 use super::change_journal::ChangeJournal;
 use super::json::JsonBank;
+use super::work::Work;
 use super::{BANK, MariaDbBank, PostgresBank};
-use crate::databases::{AdapterSettings, DatabaseUrl, IN_FLIGHT};
+use crate::databases::{AdapterSettings, BankKind, DatabaseUrl};
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;
 use crate::wire::bank_server::{self, BankServer};
@@ -33,11 +34,13 @@ pub struct BankConfig {
     pub name: ParticipantId,
     /// The bank's cluster.
     pub cluster: ClusterId,
-    /// Listen address, which is also the advertised one, as `host:port`.
+    /// Listen address, as `host:port`.
     pub listen: String,
+    /// The address at which coordinators reach the bank.
+    pub advertise: String,
     /// Every coordinator node as `host:port`.
     pub coordinators: Vec<String>,
-    /// The bank's data folder, which has to be new.
+    /// The bank's data folder.
     pub data: PathBuf,
     /// The folder with the bank's certificate. None for plaintext.
     pub certificates: Option<PathBuf>,
@@ -101,33 +104,35 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
             source,
         })?;
     let syncs = Syncs::default();
-    let BankConfig {
-        cluster,
-        name,
-        listen,
-        coordinators,
-        ..
-    } = config.clone();
-    // Banks on PostgreSQL keep their journal in the database, banks on MariaDB in a data folder.
+    let kind = config.adapter.kind;
+    let options = config.participant_options()?;
+    // Banks on PostgreSQL keep their journal in the database, all others in a data folder.
     if let Some(DatabaseUrl::Postgres(url)) = &config.database {
-        let mut options = ParticipantOptions::without_folder(cluster, name, listen, coordinators);
-        options.in_flight = IN_FLIGHT;
         let bank = PostgresBank::connect(url, &options, config.adapter).await?;
-        let participant = Participant::start(config.start_options(options)?, bank.postgres.clone()).await?;
+        let participant = match kind.unwrap_or(BankKind::Prepared) {
+            BankKind::Prepared => Participant::start(options, bank.postgres.clone()).await?,
+            BankKind::Reservations => Participant::start(options, bank.reservations()).await?,
+        };
         return serve_with(listener, participant, bank, syncs).await;
     }
-    let folder = config.participant_folder();
-    let options = ParticipantOptions::new(cluster, name, listen, coordinators, folder);
+    let options = options.with_folder(config.participant_folder());
     let parts = participant_parts(&config, &syncs)?;
     if let Some(DatabaseUrl::MariaDb(url)) = &config.database {
-        let bank = MariaDbBank::connect(url, &options, config.adapter).await?;
-        let options = config.start_options(options)?;
-        let participant = Participant::start_with(options, parts, bank.accounts.clone()).await?;
+        let (bank, participant) = match kind.unwrap_or(BankKind::Reservations) {
+            BankKind::Prepared => {
+                let (bank, xa) = MariaDbBank::with_xa(url, &options, config.adapter).await?;
+                (bank, Participant::start_with(options, parts, xa).await?)
+            }
+            BankKind::Reservations => {
+                let (bank, manager) = MariaDbBank::with_reservations(url, &options, config.adapter).await?;
+                (bank, Participant::start_with(options, parts, manager).await?)
+            }
+        };
         return serve_with(listener, participant, bank, syncs).await;
     }
     let bank = open_bank(&config, &syncs)?;
-    let participant =
-        Participant::start_with(config.start_options(options)?, parts, JsonBank(bank.clone())).await?;
+    let manager = JsonBank(bank.clone(), Work::new(config.adapter));
+    let participant = Participant::start_with(options, parts, manager).await?;
     serve_with(listener, participant, bank, syncs).await
 }
 
@@ -193,8 +198,12 @@ impl BankConfig {
         self.data.join("participant")
     }
 
-    /// Adds the bank's TLS certificate to the options, if it has one.
-    fn start_options(&self, options: ParticipantOptions) -> Result<ParticipantOptions, CredentialsError> {
+    /// The participant's options, without a data folder.
+    fn participant_options(&self) -> Result<ParticipantOptions, CredentialsError> {
+        let (cluster, name) = (self.cluster.clone(), self.name.clone());
+        let mut options =
+            ParticipantOptions::without_folder(cluster, name, &self.advertise, &self.coordinators);
+        options.in_flight = self.adapter.bank_in_flight.map_or(options.in_flight, usize::from);
         Ok(match &self.certificates {
             Some(folder) => options.with_credentials(Credentials::open(folder)?),
             None => options,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_harness::{ClusterError, StatusClient};
@@ -15,8 +15,8 @@ use super::world::{LOAD, Role, World};
 use crate::system::counters::{Counters, ResourceUsage};
 use crate::system::disk::written_bytes;
 use crate::system::usage::{Usage, UsageError};
-use crate::wire::GetSyncsRequest;
 use crate::wire::probe_client::ProbeClient;
+use crate::wire::{EchoRequest, GetSyncsRequest};
 
 /// Shorter than the harness's pauses, because the time without a leader and of a restart are figures.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -93,6 +93,20 @@ impl Observer {
             sleep(POLL_INTERVAL).await;
         }
         let what = "the restarted coordinator catches up";
+        Err(ObserverError::TimedOut { what })
+    }
+
+    /// Waits until a process that was restarted serves again.
+    pub(crate) async fn wait_until_serving(&self, role: Role) -> Result<(), ObserverError> {
+        let started = Instant::now();
+        while started.elapsed() < WAIT_TIMEOUT {
+            let mut probe = self.probes[&role].clone();
+            if let Ok(Ok(_)) = timeout(WAIT_TIMEOUT, probe.echo(EchoRequest {})).await {
+                return Ok(());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let what = "the restarted process serves";
         Err(ObserverError::TimedOut { what })
     }
 

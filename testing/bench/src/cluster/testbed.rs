@@ -8,40 +8,46 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-use unanimo_client::{AnswerWhen, Client, ClientError, ClientOptions, Credentials, CredentialsError};
+use unanimo_client::{
+    AnswerWhen, CallError, Client, ClientError, ClientOptions, Credentials, CredentialsError,
+};
 use unanimo_core::{IdError, ParticipantId};
 use unanimo_harness::ProcessError;
 use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
 
+use super::audit::Audit;
 use super::observer::{Observer, ObserverError};
 use super::world::{CLUSTER, ClusterSettings, LOAD, Role, Size, World, WorldError};
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
-use crate::load::{AccountRange, Calls, Pace, PayError, Payer, PaymentMode};
+use crate::load::{AccountRange, Pace, PayError, Payer, PaymentMode, TIMEOUT};
+use crate::wire::OpenAccountsRequest;
 use crate::wire::bank_client::BankClient;
-use crate::wire::{GetTotalsRequest, OpenAccountsRequest};
 
 /// Accounts at each bank: enough that payments seldom conflict.
-const ACCOUNTS: u32 = 10_000;
+pub(crate) const ACCOUNTS: u32 = 10_000;
 /// Balance of each account: more than any run can withdraw.
-const OPENING_BALANCE: u64 = 1_000_000_000;
+pub(super) const OPENING_BALANCE: u64 = 1_000_000_000;
 /// A forced write faster than this, in microseconds, has not reached a disk.
 const MIN_FDATASYNC_US: f64 = 5.0;
-/// Warm-up at the start of each slice, which is not measured.
+/// The usual warm-up.
 const WARM_UP: Duration = Duration::from_millis(250);
 /// A slice (one measured interval of load) without any payment is repeated with twice the duration, until the
 /// duration reaches this limit.
 const MAX_SLICE: Duration = Duration::from_secs(60);
 /// Timeout of opening a bank's accounts, and of reading its totals.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running cluster with funded accounts.
 pub(crate) struct Testbed<'a> {
     pub(crate) world: &'a mut World,
     pub(crate) observer: Observer,
     pub(crate) payer: Payer,
-    /// Committed payments.
-    committed: u64,
+    pub(crate) audit: Audit,
+    /// Time under load at the start of each slice, which is not measured.
+    pub(crate) warm_up: Duration,
+    /// Whether a slice in which payments only fail is a result, as under a load that can deadlock.
+    pub(crate) may_starve: bool,
 }
 
 /// The failure of a cluster, with the last log lines of every process.
@@ -87,14 +93,16 @@ pub(crate) enum Problem {
     NoPayments { duration: Duration },
     #[error("the echo RPC failed: {0}")]
     Echo(Status),
+    #[error("the audit cannot get the outcome of a payment that timed out: {0}")]
+    Outcome(#[from] CallError),
     #[error(
-        "audit failed, no figures: the balances add up to {found} instead of {expected}; each bank should have {committed} \
+        "audit failed, no figures: the balances add up to {found} instead of {expected}; the banks should have {committed:?} \
          changes, and they have {changes:?}"
     )]
     AuditMismatch {
         found: u64,
         expected: u64,
-        committed: u64,
+        committed: Vec<u64>,
         changes: Vec<u64>,
     },
 }
@@ -115,7 +123,7 @@ pub(crate) async fn with_testbed<T>(
     let result = async {
         let mut testbed = Testbed::prepare(&mut world, settings, hot).await?;
         let result = experiment(&mut testbed).await?;
-        testbed.audit_balances().await?;
+        testbed.audit.check(&testbed.payer, &testbed.observer).await?;
         Ok(result)
     };
     let result = result.await;
@@ -137,15 +145,21 @@ impl<'a> Testbed<'a> {
         };
         let observer = Observer::new(world)?;
         observer.wait_until_ready().await?;
-        let mut options = ClientOptions::new(CLUSTER.parse()?, world.cluster.coordinators());
+        let mut options = ClientOptions::new(CLUSTER.parse()?, world.coordinators());
         if settings.early_answer {
             options.answer_when = AnswerWhen::Decided;
         }
         let payer = Payer {
             client: Client::new(options, load.as_ref())?,
             banks: banks(world, load.as_ref())?,
-            accounts: AccountRange { count: ACCOUNTS, hot },
+            accounts: AccountRange {
+                first: 0,
+                count: ACCOUNTS,
+                hot,
+            },
             direct: None,
+            has_key: false,
+            timeout: TIMEOUT,
         };
         for (bank, channel) in &payer.banks {
             let mut request = Request::new(OpenAccountsRequest {
@@ -160,7 +174,9 @@ impl<'a> Testbed<'a> {
             world,
             observer,
             payer,
-            committed: 0,
+            audit: Audit::default(),
+            warm_up: WARM_UP,
+            may_starve: false,
         })
     }
 
@@ -175,17 +191,17 @@ impl<'a> Testbed<'a> {
     ) -> Result<Slice, Problem> {
         loop {
             let before = self.observer.counters(self.world).await?;
-            let from = Instant::now() + WARM_UP;
+            let from = Instant::now() + self.warm_up;
             let until = from + duration;
             let calls = pace.pay(&self.payer, mode, until).await?;
-            self.count_for_audit(&calls);
+            self.audit.count(&self.payer, &calls);
             let (per_second, latencies) = (calls.per_second(from, until), calls.latencies(from, until));
-            if per_second > 0.0 && !latencies.is_empty() {
+            if (per_second > 0.0 && !latencies.is_empty()) || (self.may_starve && calls.failed() > 0) {
                 return Ok(Slice {
                     per_second,
                     latencies,
                     committed: calls.committed.len() as u64,
-                    refused: calls.refused,
+                    refused: calls.failed(),
                     used: self.observer.counters(self.world).await?.since(&before),
                 });
             }
@@ -194,35 +210,6 @@ impl<'a> Testbed<'a> {
             }
             duration *= 2;
         }
-    }
-
-    pub(crate) fn count_for_audit(&mut self, calls: &Calls) {
-        self.committed += calls.committed.len() as u64;
-    }
-
-    /// Checks that every payment was applied exactly once at every bank, and that the sum of the balances is
-    /// unchanged.
-    async fn audit_balances(&self) -> Result<(), Problem> {
-        self.observer.wait_until_idle().await?;
-        let (mut found, mut changes) = (0, Vec::new());
-        for (bank, channel) in &self.payer.banks {
-            let mut request = Request::new(GetTotalsRequest {});
-            request.set_timeout(CALL_TIMEOUT);
-            let totals = BankClient::new(channel.clone()).get_totals(request).await;
-            let totals = totals.map_err(|status| bank_failed(bank, status))?.into_inner();
-            found += totals.balance;
-            changes.push(totals.changes);
-        }
-        let expected = changes.len() as u64 * u64::from(ACCOUNTS) * OPENING_BALANCE;
-        if found == expected && changes.iter().all(|&changes| changes == self.committed) {
-            return Ok(());
-        }
-        Err(Problem::AuditMismatch {
-            found,
-            expected,
-            committed: self.committed,
-            changes,
-        })
     }
 }
 
@@ -234,13 +221,13 @@ fn with_tls(certificate: PathBuf) -> Result<Arc<dyn Connector>, CredentialsError
 fn banks(world: &World, connector: &dyn Connector) -> Result<Vec<(ParticipantId, Channel)>, Problem> {
     let bank = |(role, address): (Role, &str)| {
         let name: ParticipantId = role.to_string().parse()?;
-        let channel = connector.participant_channel(&name, address)?;
+        let channel = connector.participant_channel(&name, world.links.address_of(address))?;
         Ok((name, channel))
     };
     world.banks().map(bank).collect()
 }
 
-fn bank_failed(bank: &ParticipantId, status: Status) -> Problem {
+pub(super) fn bank_failed(bank: &ParticipantId, status: Status) -> Problem {
     Problem::Bank {
         bank: bank.to_string(),
         status,

@@ -12,6 +12,7 @@ use unanimo_harness::{
     CertificatesError, Cluster, ClusterError, ClusterOptions, ProcessError, participant_arguments,
 };
 
+use super::links::Links;
 use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
 
 pub(crate) const CLUSTER: &str = "bench";
@@ -35,6 +36,8 @@ pub struct ClusterSettings {
     pub tls: bool,
     /// Whether transactions are answered before the banks have applied them.
     pub early_answer: bool,
+    /// Whether all connections pass through proxies that can delay them.
+    pub proxies: bool,
 }
 
 /// Number of processes in a cluster.
@@ -42,7 +45,7 @@ pub struct ClusterSettings {
 pub struct Size {
     /// Coordinator nodes: 1, 3 or 5.
     pub nodes: u16,
-    /// Banks, each of them a member of every transaction.
+    /// Banks. Usually each of them is a member of every transaction.
     pub members: u16,
 }
 
@@ -76,6 +79,7 @@ pub(crate) struct World {
     databases: Vec<DatabaseServer>,
     /// Where each process serves its probe. For a bank that is its only address.
     probes: BTreeMap<Role, String>,
+    pub(crate) links: Links,
     folder: TempDir,
 }
 
@@ -96,6 +100,8 @@ pub(crate) enum WorldError {
     Certificates(#[from] CertificatesError),
     #[error(transparent)]
     Database(#[from] DatabaseError),
+    #[error("cannot start a proxy: {0}")]
+    Proxy(io::Error),
 }
 
 /// A new folder inside `parent`, removed when it is dropped.
@@ -117,6 +123,9 @@ impl World {
             .storage
             .start_servers(world.folder(), size.members)
             .await?;
+        if settings.proxies {
+            world.add_proxies().await.map_err(WorldError::Proxy)?;
+        }
         world.cluster.start_nodes()?;
         for bank in 0..size.members {
             world.start_bank(bank, settings.adapter)?;
@@ -149,24 +158,55 @@ impl World {
             cluster,
             databases: Vec::new(),
             probes,
+            links: Links::default(),
             folder,
         })
+    }
+
+    /// Puts a proxy before each node, bank and database, and makes the nodes advertise theirs.
+    async fn add_proxies(&mut self) -> io::Result<()> {
+        let mut servers = self.cluster.coordinators();
+        servers.extend(self.banks().map(|(_, address)| address.to_owned()));
+        servers.extend(self.databases.iter().map(DatabaseServer::address));
+        for server in servers {
+            self.links.add(server).await?;
+        }
+        let peers: Vec<_> = self
+            .cluster
+            .nodes()
+            .into_iter()
+            .zip(self.coordinators())
+            .collect();
+        for node in self.cluster.nodes() {
+            self.cluster.node_mut(node).peers = Some(peers.clone());
+        }
+        Ok(())
+    }
+
+    /// The addresses at which banks and clients reach the nodes.
+    pub(crate) fn coordinators(&self) -> Vec<String> {
+        let nodes = self.cluster.coordinators();
+        nodes
+            .iter()
+            .map(|node| self.links.address_of(node).to_owned())
+            .collect()
     }
 
     fn start_bank(&mut self, bank: u16, adapter: AdapterSettings) -> Result<(), WorldError> {
         let role = Role::Bank(bank);
         let (name, data) = (role.to_string(), self.cluster.data(role));
-        let (listen, coordinators) = (&self.probes[&role], self.cluster.coordinators());
+        let (listen, coordinators) = (&self.probes[&role], self.coordinators());
         let mut arguments = participant_arguments("bank", &name, listen, &coordinators, &data);
-        arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
+        arguments
+            .extend(["--cluster", CLUSTER, "--advertise", self.links.address_of(listen)].map(str::to_owned));
+        arguments.extend(adapter.arguments());
         if let Some(certificates) = self.cluster.certificates() {
             certificates.add_participant(&name)?;
             let folder = certificates.of(&name).display().to_string();
             arguments.extend(["--certificates".to_owned(), folder]);
         }
         if let Some(server) = self.databases.get(usize::from(bank)) {
-            arguments.extend(server.arguments());
-            arguments.extend(adapter.arguments());
+            arguments.extend(server.arguments(self.links.address_of(&server.address())));
         }
         Ok(self.cluster.start_service(role, arguments)?)
     }
@@ -216,6 +256,7 @@ mod tests {
             adapter: AdapterSettings::default(),
             tls: false,
             early_answer: false,
+            proxies: false,
         };
         let size = Size {
             nodes: 5,

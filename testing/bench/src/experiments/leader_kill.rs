@@ -25,7 +25,7 @@ const STEP: Duration = Duration::from_millis(50);
 pub struct LeaderKills {
     /// One entry for each kill.
     pub kills: Vec<Kill>,
-    /// Payments refused because of the kills, without any effect.
+    /// Payments that failed because of the kills.
     pub refused: u64,
     /// Throughput over time, for the chart: pairs of an interval's start, in seconds, and the payments a
     /// second in that interval.
@@ -76,7 +76,7 @@ pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<Le
             calls.map_err(Problem::from)
         };
         let (mut calls, outages) = tokio::try_join!(load, kill_leaders(testbed, started, kills))?;
-        testbed.count_for_audit(&calls);
+        testbed.audit.count(&payer, &calls);
         calls.committed.sort_by_key(|call| call.ended);
         // A kill's interval ends at the next kill.
         let ends = outages
@@ -90,7 +90,7 @@ pub(crate) async fn measure(settings: &ClusterSettings, kills: u32) -> Result<Le
             .map(|(outage, end)| evaluate_kill(outage, end, started, &calls.committed));
         Ok(LeaderKills {
             kills: evaluated.collect(),
-            refused: calls.refused,
+            refused: calls.failed(),
             rate: rate(&calls.committed, started, started + CHART_SPAN),
         })
     })

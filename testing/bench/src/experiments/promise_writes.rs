@@ -85,7 +85,8 @@ async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
         [UNUSED_ADDRESS],
         "data",
     );
-    let bank = MariaDbBank::connect(url, &options, AdapterSettings::default()).await?;
+    let (bank, reservations) =
+        MariaDbBank::with_reservations(url, &options, AdapterSettings::default()).await?;
     bank.open_accounts(PROMISES, 1).await?;
     let mut sql = Conn::from_url(url).await?;
     let mut forced_writes = async || {
@@ -95,7 +96,7 @@ async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
     };
     let before = forced_writes().await?;
     for (transaction, change) in changes()? {
-        prepare(&bank.accounts, transaction, change).await?;
+        prepare(&reservations, transaction, change).await?;
     }
     Ok(forced_writes().await? - before)
 }

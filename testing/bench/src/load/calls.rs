@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
+use unanimo_core::TransactionId;
 
 use super::PaymentResult;
 
 /// Upper limit of recorded latencies, in microseconds.
 const MAX_LATENCY_US: u64 = 120_000_000;
 
-/// One committed payment.
+/// One answered payment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     /// The start time. In an open loop, the scheduled start time.
@@ -23,22 +24,41 @@ pub(crate) struct Call {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Calls {
     pub(crate) committed: Vec<Call>,
-    /// Number of refused payments, which have no effect.
-    pub(crate) refused: u64,
+    /// Payments that were refused or aborted, and so have no effect.
+    pub(crate) refused: Vec<Call>,
+    /// Payments whose client gave up without an outcome. They may still have committed.
+    pub(crate) unknown: Vec<TransactionId>,
 }
 
 impl Calls {
-    pub(super) fn record(&mut self, paid: PaymentResult, call: Call) {
+    pub(crate) fn record(&mut self, paid: PaymentResult, call: Call) {
         match paid {
             PaymentResult::Committed => self.committed.push(call),
-            PaymentResult::Refused => self.refused += 1,
+            PaymentResult::Refused => self.refused.push(call),
+            PaymentResult::Unknown(transaction) => self.unknown.push(transaction),
         }
     }
 
     /// Merges the results of another worker.
-    pub(super) fn add(&mut self, others: Self) {
+    pub(crate) fn add(&mut self, others: Self) {
         self.committed.extend(others.committed);
-        self.refused += others.refused;
+        self.refused.extend(others.refused);
+        self.unknown.extend(others.unknown);
+    }
+
+    /// Number of payments whose client has not seen a commit.
+    pub(crate) fn failed(&self) -> u64 {
+        (self.refused.len() + self.unknown.len()) as u64
+    }
+
+    /// Microseconds until each payment failed. One without an outcome counts with the whole `timeout`.
+    pub(crate) fn failure_latencies(&self, timeout: Duration) -> Histogram<u64> {
+        let mut latencies = empty_histogram();
+        let refused = self.refused.iter().map(|call| call.ended - call.began);
+        for latency in refused.chain(self.unknown.iter().map(|_| timeout)) {
+            latencies.saturating_record(microseconds(latency));
+        }
+        latencies
     }
 
     /// Throughput in payments a second, counting the payments that ended in this interval.
@@ -100,6 +120,11 @@ mod tests {
         let latencies = calls.latencies(at(100), at(200));
         assert_eq!(latencies.len(), 2);
         assert_eq!(latencies.max() / 1000, 720);
-        assert_eq!(calls.refused, 1);
+        calls
+            .unknown
+            .push(TransactionId::new(unanimo_core::Timestamp::from_unix_ms(1), 1));
+        assert_eq!(calls.failed(), 2);
+        let failures = calls.failure_latencies(Duration::from_secs(2));
+        assert_eq!((failures.min() / 1000, failures.max() / 1000), (1, 2000));
     }
 }

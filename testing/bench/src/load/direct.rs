@@ -1,5 +1,5 @@
 //! One-shot transactions without the client library: a unary gRPC call or an HTTP request each, to the leader,
-//! over connections that stay open. Both send the same operations, in JSON.
+//! over connections that stay open. Both send the same operations, in JSON. Neither retries.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use unanimo_core::TransactionId;
 use unanimo_postgres::BoxError;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
-use unanimo_proto::{Outcome, v1};
+use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use super::PaymentResult;
@@ -89,8 +89,13 @@ impl DirectCalls {
                     idempotency_key: key.unwrap_or_default(),
                     ..Default::default()
                 };
-                let reply = client.clone().submit(request).await?.into_inner();
-                Ok(PaymentResult::from(&Outcome::try_from(reply.outcome)?.0))
+                Ok(match client.clone().submit(request).await {
+                    Ok(reply) => PaymentResult::from(&Outcome::try_from(reply.into_inner().outcome)?.0),
+                    Err(status) if reason_of(&status) == Some(ErrorReason::Overloaded) => {
+                        PaymentResult::Refused
+                    }
+                    Err(_) => PaymentResult::Unknown(id),
+                })
             }
             Protocol::Http(client, url) => {
                 let transaction = key.is_none().then(|| id.to_string());

@@ -15,7 +15,7 @@ pub(crate) use calls::empty_histogram;
 pub(crate) use calls::{Call, Calls};
 pub(crate) use direct::DirectCalls;
 pub use payer::PaymentMode;
-pub(crate) use payer::{AccountRange, PayError, Payer, PaymentResult};
+pub(crate) use payer::{AccountRange, PayError, Payer, PaymentResult, TIMEOUT};
 
 /// Closed or open loop.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
