@@ -66,7 +66,7 @@ pub use unanimo_core::{HoldId, Output, Reason, Vote};
 pub use unanimo_participant::database::queries::Queries;
 pub use unanimo_sql::postgres::connection_string::{Roots, Trust, UrlError, urls};
 pub use unanimo_sql::postgres::connector::ConnectError;
-pub use unanimo_sql::postgres::driver::{Cause, Driver};
+pub use unanimo_sql::postgres::driver::{Cause, Driver, PendingReply};
 pub use unanimo_sql::postgres::server_error::ServerError;
 pub use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 pub use unanimo_sql::postgres::target::ConnectionError;

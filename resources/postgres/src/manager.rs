@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use unanimo_core::{Reason, Vote};
-use unanimo_participant::database::queries::{self, BoxedQueries, Queries, Run};
+use unanimo_participant::database::queries::{self, BoxedQueries, Queries, Run, VoteResult};
 use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -136,9 +137,9 @@ impl<D: Driver> PostgresManager<D> {
     ///
     /// A plain Yes that has neither changed nor locked rows counts as `ReadOnly`.
     ///
-    /// The function is cloned for each operation, with its captured values. If its process or its connection
-    /// fails, it may run again for the same transaction: only its SQL takes effect once, and the initiator
-    /// gets the result of that run.
+    /// The function is cloned for each operation, with its captured values. After a failure it may run
+    /// again for the same transaction, also in another process: only its SQL takes effect once, and the
+    /// initiator gets the result of that run.
     ///
     /// # Panics
     ///
@@ -204,6 +205,7 @@ impl<D: Driver> PostgresManager<D> {
     {
         let (sender, mut read) = oneshot::channel();
         let ticket = self.handlers.insert(Box::new(|sql| {
+            D::watch_writes(sql);
             Box::pin(async move {
                 // The send fails only if the caller was cancelled and needs no result.
                 let _ = sender.send(queries.run(sql, ()).await?);
@@ -226,12 +228,26 @@ impl<D: Driver> PostgresManager<D> {
         }
         // An operation that is not understood needs the branch's lock, too, because another process may
         // understand it, and may have promised the branch.
-        self.database
-            .run(transaction, |sql| match self.operations.route(operation) {
-                Ok((run, argument)) => run(sql, argument),
-                Err(reason) => Box::pin(std::future::ready(Ok(reason.into()))),
-            })
-            .await
+        match self.database.branches().is_known(transaction) {
+            true => {
+                self.database
+                    .run(transaction, |sql| self.start(sql, &operation))
+                    .await
+            }
+            false => {
+                self.database
+                    .run_first(transaction, |sql| self.start(sql, &operation))
+                    .await
+            }
+        }
+    }
+
+    fn start<'a>(&self, sql: &'a mut D::Connection, operation: &Bytes) -> BoxFuture<'a, VoteResult> {
+        D::watch_writes(sql);
+        match self.operations.route(operation.clone()) {
+            Ok((run, argument)) => run(sql, argument),
+            Err(reason) => Box::pin(std::future::ready(Ok(reason.into()))),
+        }
     }
 }
 

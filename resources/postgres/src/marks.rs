@@ -41,7 +41,8 @@ pub(crate) const ENABLE_WARNINGS: &str = "(current_setting('client_min_messages'
 /// a synchronous standby, the server would report success.
 ///
 /// `request` is an SQL expression: the hash of the request, or null for a participant with a data folder. The
-/// statement reads each setting first, because that is cheaper than setting it.
+/// statement reads each setting first, because that is cheaper than setting it. It ends with the `where`
+/// clause.
 pub(crate) fn insert(table: &str, names: &Names, incarnation: Incarnation, request: &str) -> String {
     let participant = literal(&names.owner());
     format!(

@@ -1,9 +1,11 @@
 //! Restores a session after a service's SQL, so that every borrower starts from the same session.
 //!
 //! A `set` without `local`, a role or a temporary table outlives its transaction, and would pass from one
-//! tenant to the next. The reset runs inside the transaction, before the library's own statements: they need
-//! their own role and `search_path`, and a pooler gives the session to another client as soon as the
-//! transaction ends.
+//! tenant to the next. The reset usually runs inside the transaction, before the library's own statements:
+//! they need their own role and `search_path`, and a pooler gives the session to another client as soon as
+//! the transaction ends. There it has to carry some settings across `reset all`, which takes a block of
+//! PL/pgSQL that the server compiles each time. A direct connection that prepares its transaction avoids
+//! that: it resets the settings [afterwards](Reset::after_prepare), in the same request.
 //!
 //! Unlike that of a [`Loan`](unanimo_sql::loan::Loan), this reset is text without parameters, which shares a
 //! round trip with `PREPARE TRANSACTION`, and it avoids what the server cannot prepare.
@@ -38,8 +40,8 @@ const RESET_ROLE: &str = "reset session authorization; reset role";
 /// either.
 const DISCARD: &str = "discard temp; unlisten *";
 
-/// Releases the advisory locks of the session, which even a rollback keeps. Returns no row.
-const UNLOCK: &str = "select where pg_advisory_unlock_all() is null";
+/// An expression that releases the advisory locks of the session, which even a rollback keeps. It is not null.
+pub(super) const UNLOCK: &str = "pg_advisory_unlock_all()";
 
 /// The statements that reset one session. None of them returns a row.
 pub(crate) struct Reset {
@@ -52,13 +54,13 @@ pub(crate) struct Reset {
 }
 
 impl Reset {
-    /// For a session that belongs to its connection.
-    pub(super) fn direct(settings: SessionSettings, application: &str, role: Option<&str>) -> Self {
+    /// For a session that belongs to its connection. `session` makes its settings.
+    pub(super) fn direct(session: String, role: Option<&str>) -> Self {
         Self {
             role: role.map_or(RESET_ROLE.to_owned(), |role| {
                 format!("{RESET_ROLE}; set role {}", identifier(role))
             }),
-            session: settings.to_sql(Scope::Session, application),
+            session,
             loan: String::new(),
         }
     }
@@ -72,26 +74,32 @@ impl Reset {
         }
     }
 
-    /// Follows the service's last statement, if the transaction is to be prepared. Releases the
-    /// [`commit_guard`].
+    /// Follows the service's last statement. Releases the [`commit_guard`], and resets only the role.
+    pub(super) fn take_back(&self) -> String {
+        format!("{FIRE_TRIGGERS}; {}; {}", commit_guard::RELEASE, self.role)
+    }
+
+    /// Completes [`take_back`](Self::take_back) on a direct connection, after `PREPARE TRANSACTION`. The
+    /// statement between them has to [`UNLOCK`], and must not depend on the `search_path`.
+    pub(super) fn after_prepare(&self) -> String {
+        format!("reset all; {}", self.session)
+    }
+
+    /// The whole reset after the service's last statement, in a transaction that can still be prepared.
     ///
     /// Three settings stay until the end of the transaction. The library's statements read the first two to
     /// detect a service that has ended its transaction or renamed its session, and the service may have
-    /// raised the third.
+    /// raised the third. The block has few expressions, because the server plans each of them.
     pub(crate) fn before_prepare(&self) -> String {
-        let Self { role, session, loan } = self;
-        let (release, restore) = (commit_guard::RELEASE, format!("{session}; {loan}"));
-        let restore = literal(&restore);
+        let restore = literal(&format!("{}; {}", self.session, self.loan));
         let block = format!(
-            "declare id text := current_setting('{SETTING}', true); name text := current_setting('application_name'); \
-             level text := current_setting('synchronous_commit'); \
-             begin reset all; execute {restore}; perform set_config('{SETTING}', id, true), \
-             set_config('application_name', name, true), set_config('synchronous_commit', level, true); end"
+            "declare kept text[] := array[current_setting('{SETTING}', true), current_setting('application_name'), \
+             current_setting('synchronous_commit')]; \
+             begin reset all; execute {restore}; kept := array[set_config('{SETTING}', kept[1], true), \
+             set_config('application_name', kept[2], true), set_config('synchronous_commit', kept[3], true), \
+             {UNLOCK}::text]; end"
         );
-        format!(
-            "{FIRE_TRIGGERS}; {release}; {role}; do {}; {UNLOCK}",
-            literal(&block)
-        )
+        format!("{}; do {}", self.take_back(), literal(&block))
     }
 
     /// Like [`before_prepare`](Self::before_prepare), for an ordinary commit.
@@ -113,7 +121,7 @@ impl Reset {
     pub(crate) fn rollback(&self) -> String {
         let Self { role, session, .. } = self;
         format!(
-            "rollback; {}; {role}; reset all; {session}; unlisten *; {UNLOCK}",
+            "rollback; {}; {role}; reset all; {session}; unlisten *; select where {UNLOCK} is null",
             commit_guard::RELEASE
         )
     }

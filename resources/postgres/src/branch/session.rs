@@ -1,5 +1,6 @@
 //! The SQL transaction of a branch, from its first operation to its vote.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -11,11 +12,11 @@ use unanimo_sql::postgres::driver::{Cause, Driver};
 use unanimo_sql::postgres::error_codes::has_state;
 use unanimo_sql::postgres::quoting::literal;
 
-use super::reset::Reset;
+use super::reset::{Reset, UNLOCK};
 use super::{commit_guard, standby_barrier};
 use crate::connections::failure::{ENDED, Failure, is_stale, is_type_mismatch, log_if_fault};
 use crate::connections::pool::Lease;
-use crate::connections::statements::Echo;
+use crate::connections::statements::{Echo, Statement};
 use crate::marks::{self, SETTING};
 use crate::names::{Incarnation, Names};
 use crate::server::{Server, TIMEOUT};
@@ -32,11 +33,24 @@ const FOREIGN: &str =
 const FIND_FOREIGN_WRITE: &str = "select 1 from pg_foreign_table where (ftrelid in (select relation from pg_locks \
                              where pid = pg_backend_pid() and mode <> 'AccessShareLock')) is true";
 
-/// Whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, as after any change or row lock, or
-/// it may have a notification, which the server then refuses. The server reveals a pending notification in no
-/// other way, and preparing every reader would cost it two forced writes.
-const MAY_HAVE_EFFECTS: &str = "pg_current_xact_id_if_assigned() is not null \
-     or exists (select from pg_prepared_statements where statement ~* '[[:<:]](pg_)?notify[[:>:]]')";
+/// Selects [`SETTING`], and whether the SQL transaction needs `PREPARE TRANSACTION`: it has an id, as after
+/// any change or row lock, or it may have a notification, which the server then refuses. The server reveals a
+/// pending notification in no other way, and preparing every reader would cost it two forced writes.
+///
+/// The parameter is [`NOTIFIES`], which would match a statement that contained it.
+static FIND_EFFECTS: Statement = Statement {
+    name: "unanimo_effects",
+    types: "text",
+    sql: LazyLock::new(|| {
+        format!(
+            "select current_setting('{SETTING}', true), pg_current_xact_id_if_assigned() is not null \
+             or exists (select from pg_prepared_statements where statement ~* $1)"
+        )
+    }),
+};
+
+/// A pattern for statements that may send a notification.
+const NOTIFIES: &str = "[[:<:]](pg_)?notify[[:>:]]";
 
 /// The name of the prepared statement for [`marks::insert`].
 const INSERT_MARK: &str = "unanimo_mark";
@@ -198,10 +212,11 @@ impl<D: Driver> Session<D> {
     /// Whether there are changes, row locks or a result to prepare. If not, the SQL transaction has been
     /// rolled back.
     pub(crate) async fn needs_promise(&mut self) -> Result<bool, Failure> {
-        let (connection, transaction) = (&mut self.lease.connection, self.transaction);
         // Saves a round trip if the driver knows that the operation has changed rows.
-        if !self.has_result && !D::has_written(connection) {
-            let check = format!("select current_setting('{SETTING}', true), {MAY_HAVE_EFFECTS}");
+        if !self.has_result && !D::has_written(&self.lease.connection) {
+            let check = FIND_EFFECTS.with::<D>(&mut self.lease, &[NOTIFIES]).await;
+            let check = check.map_err(explain_error::<D>)?;
+            let (connection, transaction) = (&mut self.lease.connection, self.transaction);
             let columns = D::run(connection, &check).await.map_err(explain_error::<D>)?;
             let column = |index: usize| columns.get(index).map_or("", String::as_str);
             if column(0) != transaction.to_string() {
@@ -237,7 +252,11 @@ impl<D: Driver> Session<D> {
             standby_barrier::probe::<D>().map_or_else(String::new, |probe| format!("; select {probe}"));
         // Sent together, because a separate reply to the mark would wake this process unnecessarily while the
         // server waits for the disk.
-        let all = format!("{mark}{probe}; prepare transaction {}", literal(&prepared));
+        let mut all = format!("{mark}{probe}; prepare transaction {}", literal(&prepared));
+        if !self.lease.is_pooled {
+            // Only a cancellation or the end of the session fails this, and both leave the outcome unknown.
+            all = format!("{all}; {}", self.reset.after_prepare());
+        }
         self.note_commit();
         match D::run(&mut self.lease.connection, &all).await {
             Ok(mut reply) => {
@@ -257,7 +276,7 @@ impl<D: Driver> Session<D> {
         }
     }
 
-    /// The SQL that inserts the mark. It first resets the session, also because only the role that prepares a
+    /// The SQL that inserts the mark. It first resets the role, also because only the role that prepares a
     /// transaction can commit it. `incarnation` must be the same in all calls on a connection.
     async fn mark(
         &mut self,
@@ -277,14 +296,14 @@ impl<D: Driver> Session<D> {
             let insert = marks::insert(&table, names, incarnation, "$1");
             D::run(
                 self.connection(),
-                &format!("prepare {INSERT_MARK} (text) as {insert}"),
+                &format!("prepare {INSERT_MARK} (text) as {insert} and {UNLOCK} is not null"),
             )
             .await?;
             self.lease.statements.push(INSERT_MARK);
         }
         Ok(format!(
             "{}; execute {INSERT_MARK} ({request})",
-            self.reset.before_prepare()
+            self.reset.take_back()
         ))
     }
 

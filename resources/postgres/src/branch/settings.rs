@@ -5,6 +5,10 @@ use std::time::Duration;
 use unanimo_sql::postgres::quoting::literal;
 use unanimo_sql::postgres::target::CLIENT_CHECK;
 
+/// Selects whether the server knows the setting `transaction_timeout`.
+pub(super) const HAS_TRANSACTION_TIMEOUT: &str =
+    "select current_setting('transaction_timeout', true) is not null";
+
 /// The settings of a session that runs a service's SQL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionSettings {
@@ -27,6 +31,24 @@ impl SessionSettings {
     /// A session is read-only by default, so that nothing commits after the service has ended its
     /// transaction. That is impossible behind a pooler, which sends such statements to any session.
     pub(crate) fn to_sql(self, scope: Scope, application: &str) -> String {
+        let (common, lift) = (
+            self.for_all_versions(scope, application),
+            lift_transaction_timeout(scope),
+        );
+        format!("{common}; {lift}")
+    }
+
+    /// Like [`to_sql`](Self::to_sql) for a session whose answer to [`HAS_TRANSACTION_TIMEOUT`] is known. It
+    /// needs no query, whose plan would cost more than all the other statements.
+    pub(super) fn to_commands(self, application: &str, has_transaction_timeout: bool) -> String {
+        let common = self.for_all_versions(Scope::Session, application);
+        match has_transaction_timeout {
+            true => common + "; set transaction_timeout = 0",
+            false => common,
+        }
+    }
+
+    fn for_all_versions(self, scope: Scope, application: &str) -> String {
         let set = scope.command();
         let (name, value) = CLIENT_CHECK;
         let mut more = String::new();
@@ -36,7 +58,6 @@ impl SessionSettings {
         if !self.keeps_statement_timeout {
             more += &format!("; {set} statement_timeout = 0");
         }
-        more += &format!("; {}", lift_transaction_timeout(scope));
         if let Scope::Session = scope {
             more += "; set default_transaction_read_only = on";
         }

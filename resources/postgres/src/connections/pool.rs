@@ -38,6 +38,8 @@ pub(crate) struct PooledConnection<C> {
     pub(crate) role: Option<String>,
     /// The `application_name`, if the session has the settings for branches.
     pub(crate) application: Option<String>,
+    /// Whether the server has that setting. Known along with `application`.
+    pub(crate) has_transaction_timeout: bool,
     /// Names of the statements that the session has prepared.
     pub(crate) statements: Vec<&'static str>,
     pub(crate) caches: CacheExpiry,
@@ -64,6 +66,7 @@ impl<D: Driver> ParticipantDialer<D> {
             is_pooled: self.target.is_pooled,
             role: self.target.role.clone(),
             application: None,
+            has_transaction_timeout: false,
             statements: Vec::new(),
             caches: CacheExpiry::default(),
         }

@@ -186,6 +186,20 @@ impl<D: Driver> Database<D> {
         self.conclude(voted, is_first, session, call).await
     }
 
+    /// Like [`run`](Self::run), for a branch's first operation, if that can start again: see
+    /// [`Sessions::begin_with`].
+    pub(crate) async fn run_first(
+        &self,
+        transaction: TransactionId,
+        operation: impl for<'a> Fn(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<Preparation, ResourceError> {
+        let deadline = self.sessions.deadline();
+        match self.sessions.begin_with(transaction, deadline, operation).await? {
+            Some((session, call, voted)) => self.conclude(voted, true, session, call).await,
+            None => Ok(pool_exhausted()),
+        }
+    }
+
     /// Keeps or ends the SQL transaction after an operation.
     async fn conclude(
         &self,

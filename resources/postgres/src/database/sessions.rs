@@ -1,10 +1,13 @@
 //! The pools on which the service's own SQL runs, and the `begin` of its SQL transactions.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures::future::{BoxFuture, Either, maybe_done, select};
 use tokio::time::{Instant, timeout, timeout_at};
+use unanimo_participant::database::queries::VoteResult;
 use unanimo_participant::database::{DecisionQueue, queue_deadline};
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::postgres::driver::Driver;
@@ -48,6 +51,14 @@ pub(crate) struct Sessions<D: Driver> {
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
     next_number: AtomicU32,
+}
+
+/// The session of a branch whose `begin` has been sent.
+struct BranchStart<'a, D: Driver, S> {
+    session: S,
+    call: Call<'a, D>,
+    /// Whether the connection was idle before, so that the server may have closed it unnoticed.
+    was_idle: bool,
 }
 
 impl<D: Driver> Sessions<D> {
@@ -168,6 +179,65 @@ impl<D: Driver> Sessions<D> {
         transaction: TransactionId,
         deadline: Instant,
     ) -> Result<Option<(Session<D>, Call<'_, D>)>, ResourceError> {
+        let begun = self.begin_by(transaction, deadline, SessionStart::begin).await?;
+        Ok(begun.map(|begun| (begun.session, begun.call)))
+    }
+
+    /// Like [`begin`](Self::begin), and runs the branch's first operation without waiting for the reply to
+    /// the `begin`, if the driver pipelines. If the `begin` fails, the operation is dropped, and may start
+    /// again on another connection.
+    pub(crate) async fn begin_with(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+        operation: impl for<'a> Fn(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
+    ) -> Result<Option<(Session<D>, Call<'_, D>, VoteResult)>, ResourceError> {
+        while let Some(begun) = self.begin_by(transaction, deadline, SessionStart::send).await? {
+            let ((mut session, reply), call) = (begun.session, begun.call);
+            let mut running = maybe_done(operation(session.connection()));
+            let confirming = async {
+                match select(reply, &mut running).await {
+                    Either::Left((confirmed, _)) => confirmed,
+                    Either::Right(((), reply)) => reply.await,
+                }
+            };
+            let confirmed = timeout_at(deadline, confirming).await;
+            let confirmed = confirmed.map_err(|_| self.begin_timeout_error())?;
+            if let Ok(true) = confirmed {
+                // The operation has no vote after a timeout.
+                let _ = timeout_at(deadline, &mut running).await;
+            }
+            let voted = Pin::new(&mut running).take_output();
+            drop(running);
+            match confirmed {
+                Ok(true) => return Ok(Some((session, call, voted.ok_or_else(|| self.timeout_error())?))),
+                Ok(false) => {
+                    session.rollback_or_kill(&self.server).await?;
+                    call.finish(None);
+                    return Err(ResourceError::elsewhere());
+                }
+                // The connection has probably been closed while it was idle. But the server may have got the
+                // operation, whose locks would block its next run.
+                Err(Failure::Unavailable(_)) if begun.was_idle => {
+                    let application = session.application.clone();
+                    drop(session);
+                    let ended = timeout_at(deadline, self.server.end_connection(&application)).await;
+                    ended.map_err(|_| self.begin_timeout_error())??;
+                    call.finish(None);
+                }
+                Err(failure) => return Err(failure.into()),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes a connection for a branch, and calls `begin` with it and the key of the branch's lock.
+    async fn begin_by<S, F: Future<Output = Result<Option<S>, Failure>>>(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+        begin: impl Fn(SessionStart<D>, Option<u64>) -> F,
+    ) -> Result<Option<BranchStart<'_, D, S>>, ResourceError> {
         loop {
             let Some(mut lease) = self.take_connection(transaction, deadline).await? else {
                 return Ok(None);
@@ -188,13 +258,19 @@ impl<D: Driver> Sessions<D> {
                 if start.lease.is_new {
                     check_durability::<D>(&mut start.lease.connection).await?;
                 }
-                start.begin(lock).await
+                begin(start, lock).await
             };
             match timeout_at(deadline, beginning)
                 .await
                 .map_err(|_| self.begin_timeout_error())?
             {
-                Ok(Some(session)) => return Ok(Some((session, call))),
+                Ok(Some(session)) => {
+                    return Ok(Some(BranchStart {
+                        session,
+                        call,
+                        was_idle,
+                    }));
+                }
                 Ok(None) => {
                     call.finish(None);
                     return Err(ResourceError::elsewhere());

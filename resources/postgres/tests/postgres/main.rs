@@ -35,6 +35,7 @@ mod promises;
 mod reads_after_commit;
 mod records;
 mod reserving_processes;
+mod round_trips;
 mod settings;
 mod silent_servers;
 mod staging_copies;

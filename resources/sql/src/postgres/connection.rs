@@ -1,18 +1,19 @@
 //! Connections through `tokio-postgres`.
 
 use std::collections::HashMap;
-use std::future::poll_fn;
+use std::future::{poll_fn, ready};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_postgres::types::Type;
 use tokio_postgres::{
-    AsyncMessage, Client, Column, Config, NoTls, Row, SimpleQueryMessage, SimpleQueryRow, Statement,
+    AsyncMessage, Client, Column, Config, NoTls, Row, SimpleQueryMessage, SimpleQueryRow, SimpleQueryStream,
+    Statement,
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -84,13 +85,19 @@ impl Connection {
     /// Runs statements without parameters, and returns their rows. The simple protocol prepares nothing, so
     /// it works through PgBouncer.
     pub async fn rows(&self, sql: &str) -> Result<Vec<SimpleQueryRow>, tokio_postgres::Error> {
-        let messages = self.client.simple_query(sql).await?.into_iter();
-        Ok(messages
-            .filter_map(|message| match message {
-                SimpleQueryMessage::Row(row) => Some(row),
-                _ => None,
-            })
-            .collect())
+        read_rows(self.client.simple_query_raw(sql).await).await
+    }
+
+    /// Like [`rows`](Self::rows), but sends the statements before it returns. The driver queues a request in
+    /// its first poll, and waits for nothing.
+    pub(super) fn send(
+        &self,
+        sql: &str,
+    ) -> impl Future<Output = Result<Vec<SimpleQueryRow>, tokio_postgres::Error>> + use<> {
+        let Some(sent) = self.client.simple_query_raw(sql).now_or_never() else {
+            unreachable!("the driver's queue of requests is unbounded");
+        };
+        read_rows(sent)
     }
 
     /// Prepares a statement once for each connection. Through a pooler it is prepared for each use, and
@@ -145,6 +152,16 @@ impl Connection {
     fn statements(&self) -> MutexGuard<'_, HashMap<String, Statement>> {
         self.statements.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+async fn read_rows(
+    sent: Result<SimpleQueryStream, tokio_postgres::Error>,
+) -> Result<Vec<SimpleQueryRow>, tokio_postgres::Error> {
+    let rows = sent?.try_filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => ready(Ok(Some(row))),
+        _ => ready(Ok(None)),
+    });
+    rows.try_collect().await
 }
 
 /// Runs the IO of a connection. Closes the connection if a commit's wait for the synchronous standbys is

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::error::Error;
 
+use futures::future::BoxFuture;
 use tokio_postgres::Config;
 use unanimo_core::TransactionId;
 use unanimo_dial::ClientCertificate;
@@ -75,6 +76,12 @@ pub trait Driver: Sized + Send + Sync + 'static {
         statements: &str,
     ) -> impl Future<Output = Result<Vec<String>, BoxError>> + Send;
 
+    /// Like [`run`](Self::run), for a driver that pipelines: sends the statements at once, so that later ones
+    /// can follow before the reply. None, as in the default implementation, if it has sent nothing.
+    fn send(_connection: &Self::Connection, _statements: &str) -> Option<PendingReply> {
+        None
+    }
+
     /// Classifies an error. None if neither the server nor the connection has caused it, or if it is not from
     /// this driver.
     fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<Cause<'a>>;
@@ -98,12 +105,19 @@ pub trait Driver: Sized + Send + Sync + 'static {
         None
     }
 
+    /// Announces [`has_written`](Self::has_written) for the open SQL transaction. Without this call the driver
+    /// should spend nothing on the answer.
+    fn watch_writes(_connection: &mut Self::Connection) {}
+
     /// Whether the driver knows that the SQL transaction has made changes, and that no statement has failed.
     /// If it returns false, the library asks the server, which costs a round trip.
     fn has_written(_connection: &Self::Connection) -> bool {
         false
     }
 }
+
+/// The reply to [`Driver::send`]. It has to be polled along with later statements, whose replies it may block.
+pub type PendingReply = BoxFuture<'static, Result<Vec<String>, BoxError>>;
 
 /// A driver with the TLS settings of a connection string.
 pub fn create_driver<D: Driver>(settings: &ConnectionString) -> Result<D, TlsError> {

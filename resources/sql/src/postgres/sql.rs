@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use futures::future::join;
 use rustls::ClientConfig;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
@@ -14,10 +15,13 @@ use unanimo_dial::ClientCertificate;
 
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
-use super::driver::{Cause, Driver};
+use super::driver::{Cause, Driver, PendingReply};
 use super::error_codes::has_code;
 use super::tls::{Tls, TlsError};
 use crate::BoxError;
+
+/// The server assigns an id to a transaction at its first change or row lock.
+const HAS_WRITTEN: &str = "select pg_current_xact_id_if_assigned() is not null";
 
 /// The SQL transaction in which an operation runs. Its changes are committed with the Unanimo transaction, or
 /// not at all.
@@ -34,6 +38,8 @@ pub struct Sql {
     transaction: TransactionId,
     /// Whether a statement has changed rows.
     has_written: AtomicBool,
+    /// See [`Driver::watch_writes`].
+    watches_writes: bool,
     /// The number of statements that may have failed, plus the number of uses of [`client`](Self::client).
     /// After a failure the server has released the branch's lock, so another process of the participant may
     /// work on the branch.
@@ -55,13 +61,8 @@ impl Sql {
     /// As [`Client::execute`].
     pub async fn execute(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<u64, Error> {
         let statement = self.prepare(sql).await?;
-        let done = self.connection.client.execute(&statement, parameters).await;
-        let done = self.record_result(sql, done).await;
-        // The count of a `select` is the number of rows that it has read.
-        if matches!(done, Ok(1..)) && is_write(sql) {
-            self.has_written.store(true, Ordering::Relaxed);
-        }
-        done
+        let executing = self.connection.client.execute(&statement, parameters);
+        self.run(sql, executing, |count| *count > 0).await
     }
 
     /// Runs a query, and returns its rows.
@@ -71,8 +72,8 @@ impl Sql {
     /// As [`Client::query`].
     pub async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Rows {
         let statement = self.prepare(sql).await?;
-        let rows = self.connection.client.query(&statement, parameters).await;
-        self.record_result(sql, rows).await
+        let rows = self.connection.client.query(&statement, parameters);
+        self.run(sql, rows, |rows| !rows.is_empty()).await
     }
 
     /// Runs a query that has exactly one row.
@@ -82,8 +83,8 @@ impl Sql {
     /// As [`Client::query_one`].
     pub async fn query_one(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
         let statement = self.prepare(sql).await?;
-        let row = self.connection.client.query_one(&statement, parameters).await;
-        self.record_result(sql, row).await
+        let row = self.connection.client.query_one(&statement, parameters);
+        self.run(sql, row, |_| true).await
     }
 
     /// Runs a query that has one row or none.
@@ -97,8 +98,8 @@ impl Sql {
         parameters: &[&(dyn ToSql + Sync)],
     ) -> Result<Option<Row>, Error> {
         let statement = self.prepare(sql).await?;
-        let row = self.connection.client.query_opt(&statement, parameters).await;
-        self.record_result(sql, row).await
+        let row = self.connection.client.query_opt(&statement, parameters);
+        self.run(sql, row, Option::is_some).await
     }
 
     /// The underlying client, for other uses: `COPY`, several statements, savepoints.
@@ -126,6 +127,44 @@ impl Sql {
             self.record_error(error).await;
         }
         prepared
+    }
+
+    /// Runs a prepared statement, and notes whether it has changed rows, which saves a round trip before the
+    /// vote. `has_rows` is whether a result counts or contains a row.
+    async fn run<T>(
+        &self,
+        sql: &str,
+        statement: impl Future<Output = Result<T, Error>>,
+        has_rows: fn(&T) -> bool,
+    ) -> Result<T, Error> {
+        let is_known = self.has_written.load(Ordering::Relaxed);
+        let (done, has_written) = match StatementKind::of(sql) {
+            StatementKind::Write => {
+                let done = self.record_result(sql, statement.await).await;
+                let has_written = done.as_ref().is_ok_and(has_rows);
+                (done, has_written)
+            }
+            StatementKind::With if self.watches_writes && !is_known => {
+                let running = async { self.record_result(sql, statement.await).await };
+                // Boxed, to keep the future of every other statement small.
+                join(running, Box::pin(self.ask_has_written())).await
+            }
+            StatementKind::With | StatementKind::Other => {
+                (self.record_result(sql, statement.await).await, false)
+            }
+        };
+        self.has_written.fetch_or(has_written, Ordering::Relaxed);
+        done
+    }
+
+    /// Asks the server whether the SQL transaction has changed or locked rows. False after an error.
+    async fn ask_has_written(&self) -> bool {
+        let asking = async {
+            let statement = self.prepare(HAS_WRITTEN).await?;
+            let row = self.connection.client.query_one(&statement, &[]).await;
+            self.record_result(HAS_WRITTEN, row).await?.try_get(0)
+        };
+        asking.await.unwrap_or(false)
     }
 
     async fn record_result<T>(&self, sql: &str, done: Result<T, Error>) -> Result<T, Error> {
@@ -194,6 +233,7 @@ impl Driver for TokioPostgres {
             // A placeholder, which is replaced before the first operation.
             transaction: TransactionId::new(Timestamp::from_unix_ms(0), 0),
             has_written: AtomicBool::new(false),
+            watches_writes: false,
             unconfirmed: AtomicUsize::new(0),
             abort_cause: Mutex::default(),
         })
@@ -209,10 +249,12 @@ impl Driver for TokioPostgres {
     }
 
     async fn run(sql: &mut Sql, statements: &str) -> Result<Vec<String>, BoxError> {
-        let rows = sql.connection.rows(statements).await?;
-        let columns = rows.last().map_or(0, SimpleQueryRow::len);
-        let text = |index| column(rows.last(), index).to_owned();
-        Ok((0..columns).map(text).collect())
+        Ok(last_row(&sql.connection.rows(statements).await?))
+    }
+
+    fn send(sql: &Sql, statements: &str) -> Option<PendingReply> {
+        let rows = sql.connection.send(statements);
+        Some(Box::pin(async { Ok(last_row(&rows.await?)) }))
     }
 
     fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<Cause<'a>> {
@@ -240,12 +282,18 @@ impl Driver for TokioPostgres {
     fn begun(sql: &mut Sql, transaction: TransactionId) {
         sql.transaction = transaction;
         sql.has_written = AtomicBool::new(false);
+        sql.watches_writes = false;
         sql.unconfirmed = AtomicUsize::new(0);
         sql.abort_cause = Mutex::default();
     }
 
     fn take_abort_cause(sql: &mut Sql) -> Option<BoxError> {
         Some(sql.abort_cause().take()?)
+    }
+
+    fn watch_writes(sql: &mut Sql) {
+        // Behind a pooler the question would need a round trip of its own, to be prepared.
+        sql.watches_writes = !sql.connection.is_pooled;
     }
 
     fn has_written(sql: &Sql) -> bool {
@@ -261,11 +309,32 @@ fn db_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a DbEr
         .or_else(|| error.downcast_ref::<Error>()?.as_db_error())
 }
 
-/// Whether the first word shows that the statement changes rows. For other statements the library asks the
-/// server before the vote.
-fn is_write(sql: &str) -> bool {
-    let verb = sql.split_whitespace().next().unwrap_or_default();
-    ["insert", "update", "delete", "merge"]
-        .iter()
-        .any(|write| verb.eq_ignore_ascii_case(write))
+fn last_row(rows: &[SimpleQueryRow]) -> Vec<String> {
+    let columns = rows.last().map_or(0, SimpleQueryRow::len);
+    let text = |index| column(rows.last(), index).to_owned();
+    (0..columns).map(text).collect()
+}
+
+/// What the first word of a statement says about its changes.
+enum StatementKind {
+    /// It has changed the rows that it counts or returns.
+    Write,
+    /// It may combine several changes, and its result does not show them.
+    With,
+    /// It probably only reads. The library asks the server before the vote.
+    Other,
+}
+
+impl StatementKind {
+    fn of(sql: &str) -> Self {
+        let verb = sql.split_whitespace().next().unwrap_or_default();
+        let is = |word: &str| verb.eq_ignore_ascii_case(word);
+        if ["insert", "update", "delete", "merge"].into_iter().any(is) {
+            Self::Write
+        } else if is("with") {
+            Self::With
+        } else {
+            Self::Other
+        }
+    }
 }
