@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tonic::Status;
 use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::mutants::{self, Mutant};
@@ -19,11 +20,12 @@ use unanimo_trace::{Span, SpanKind};
 use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
 
 use crate::attempts::Attempts;
+use crate::interactive::SpareIds;
 use crate::messages::{check_cluster, check_reply, check_request, malformed, members_of, too_large};
 use crate::new_ids::{NEW_IDS, new_id};
 use crate::node::{Connection, NodeClient};
 use crate::nodes::Nodes;
-use crate::retry_failure::with_commit_caveat;
+use crate::retry_failure::{RetryFailure, with_commit_caveat};
 use crate::revocations::Revocations;
 use crate::warnings::Warnings;
 use crate::{Answer, CallError, ClientError, CommitError, SubmitError};
@@ -80,6 +82,14 @@ pub struct Client {
     warnings: Arc<Warnings>,
     /// The identity in the first reply that named one.
     pinned: Arc<OnceLock<ClusterIdentity>>,
+    spare_ids: Arc<SpareIds>,
+}
+
+/// The reply to `Begin`.
+pub(crate) struct IssuedIds {
+    pub(crate) first: TransactionId,
+    pub(crate) spare: Vec<TransactionId>,
+    pub(crate) level: Level,
 }
 
 impl Client {
@@ -155,6 +165,7 @@ impl Client {
             attempts,
             warnings: Arc::default(),
             pinned: Arc::default(),
+            spare_ids: Arc::default(),
         })
     }
 
@@ -316,20 +327,28 @@ impl Client {
         answered.map_err(|failure| failure.into_submit_error(transaction, earlier))
     }
 
-    /// A new id from a coordinator, for an interactive transaction, and the cluster's level.
-    pub(crate) async fn id_from_cluster(
+    /// A new id from a coordinator, and up to `spare_ids` further ones.
+    pub(crate) async fn ids_from_cluster(
         &self,
+        spare_ids: u32,
         timeout: Duration,
-    ) -> Result<(TransactionId, Level), CallError> {
+    ) -> Result<IssuedIds, CallError> {
         let request = v1::BeginRequest {
             cluster: self.options.cluster.as_str().into(),
+            spare_ids,
         };
         let call = async |mut node: NodeClient, request| {
             let reply: v1::BeginReply = node.begin(request).await?.into_inner();
             check_cluster(self.cluster(), &reply.cluster)?;
-            let transaction = transaction_from_wire(&reply.transaction).map_err(malformed)?;
+            let parse = |id: &String| transaction_from_wire(id).map_err(malformed);
+            let spare = reply.spare_ids.iter().take(spare_ids as usize);
+            let issued = IssuedIds {
+                first: parse(&reply.transaction)?,
+                spare: spare.map(parse).collect::<Result<_, _>>()?,
+                level: Level(reply.level),
+            };
             self.pin(&reply.identity)?;
-            Ok((transaction, Level(reply.level)))
+            Ok(issued)
         };
         Ok(self.attempts.retry_unary(timeout, request, call).await?)
     }
@@ -415,7 +434,7 @@ impl Client {
             Answer::from_wire(transaction, reply.outcome, || participants.clone())
         };
         let span = begin_span(COMMIT, Some(transaction));
-        let answered = span.scope(self.attempts.retry(timeout, call)).await;
+        let answered = span.scope(self.end_interactive(timeout, call)).await;
         answered.map_err(|failure| failure.into_commit_error(transaction, participants, earlier))
     }
 
@@ -438,17 +457,24 @@ impl Client {
             ..Default::default()
         };
         check_size(&request).map_err(too_large)?;
-        let call = async |mut node: NodeClient, request| {
-            let reply: v1::AbortTransactionReply = node.abort(request).await?.into_inner();
+        let call = async |connection: Arc<Connection>, until| {
+            let reply = connection.abort(&request, until).await?;
             check_reply(self.cluster(), transaction, &reply.cluster, &reply.transaction)?;
             self.pin(&reply.identity)?;
             let Outcome(decision) = Outcome::try_from(reply.outcome).map_err(malformed)?;
             Ok(decision)
         };
-        self.attempts
-            .retry_unary(timeout, request, call)
-            .await
-            .map_err(CallError::from)
+        Ok(self.end_interactive(timeout, call).await?)
+    }
+
+    /// Makes a call that ends an interactive transaction, with retries.
+    pub(crate) async fn end_interactive<A, F: Future<Output = Result<A, Status>>>(
+        &self,
+        timeout: Duration,
+        attempt: impl Fn(Arc<Connection>, Instant) -> F,
+    ) -> Result<A, RetryFailure> {
+        let answered = self.attempts.retry(timeout, attempt).await;
+        answered.inspect_err(|_| self.spare_ids.discard())
     }
 
     /// The outcome of a transaction. None means that it was undecided at the time of the call: it may be
@@ -509,6 +535,10 @@ impl Client {
     /// The requested voting timeout in milliseconds; 0 selects the cluster's default.
     fn voting_timeout_ms(&self) -> u32 {
         whole_milliseconds(self.options.voting_timeout.unwrap_or_default())
+    }
+
+    pub(crate) fn spare_ids(&self) -> &SpareIds {
+        &self.spare_ids
     }
 
     pub(crate) fn warnings(&self) -> &Arc<Warnings> {

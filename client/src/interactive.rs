@@ -5,6 +5,7 @@ mod calls;
 mod channel;
 mod keyed;
 mod reply_body;
+mod spare_ids;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ use unanimo_transport::{Clock as _, SystemClock};
 pub use calls::Calls;
 pub use channel::{SendError, TransactionChannel, TransactionLayer};
 pub use reply_body::ReplyBody;
+pub(crate) use spare_ids::SpareIds;
 
 use crate::{CallError, Client, CommitError, Doom};
 
@@ -55,7 +57,8 @@ pub struct InteractiveTransaction {
 impl Client {
     /// Begins an interactive transaction, which must be committed within `timeout`: after it the participants
     /// release all work that is not prepared. A coordinator creates the id, because the cluster checks ids
-    /// against its own clocks (R7) and limits the rate of new transactions (R14). Nothing is recorded.
+    /// against its own clocks (R7) and limits the rate of new transactions (R14). Nothing is recorded. The
+    /// client gets ids in advance, so this usually returns at once, and does not show that the cluster is up.
     ///
     /// [`Transaction::interact`](crate::Transaction::interact) does this under an idempotency key, with
     /// retries.
@@ -64,7 +67,7 @@ impl Client {
     ///
     /// [`CallError`] if no coordinator returned an id within `timeout`.
     pub async fn begin(&self, timeout: Duration) -> Result<InteractiveTransaction, CallError> {
-        let (transaction, level) = self.id_from_cluster(timeout).await?;
+        let (transaction, level) = self.interactive_id(timeout).await?;
         Ok(InteractiveTransaction::new(
             self.clone(),
             transaction,

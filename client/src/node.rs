@@ -7,17 +7,17 @@ use std::time::Duration;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use tokio::runtime::{self, Handle};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_proto::identity::IdentityHeader;
-use unanimo_proto::v1;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
+use unanimo_proto::{ErrorReason, reason_of, v1};
 use unanimo_trace::Span;
 use unanimo_transport::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_transport::{BadAddress, Connector, MAX_MESSAGE_BYTES};
@@ -269,17 +269,38 @@ impl Connection {
         }
     }
 
+    /// Aborts over the stream, if the node knows that call there.
+    pub(crate) async fn abort(
+        &self,
+        request: &v1::AbortTransactionRequest,
+        until: Instant,
+    ) -> Result<v1::AbortTransactionReply, Status> {
+        let call = || Call::Abort(request.clone());
+        let answer = match self.call(call, until).await {
+            // A request that really is malformed is refused again.
+            Err(error) if reason_of(&error) == Some(ErrorReason::Malformed) => {
+                let unary = Box::pin(timeout_at(until, self.call_unary(call(), until))).await;
+                unary.unwrap_or_else(|_| Err(Status::deadline_exceeded("attempt timed out")))
+            }
+            answered => answered,
+        };
+        match answer? {
+            Answer::Aborted(reply) => Ok(reply),
+            _ => Err(mismatched_reply()),
+        }
+    }
+
     async fn call(&self, build_call: impl Fn() -> Call, until: Instant) -> Result<Answer, Status> {
         let build_call = || InitiatorCall {
             call: build_call(),
             until,
             trace: Span::current().context(),
         };
-        let unary = |call| self.call_unary(call);
+        let unary = |call: InitiatorCall| self.call_unary(call.call, until);
         self.stream.call_until(until, build_call, unary).await
     }
 
-    async fn call_unary(&self, InitiatorCall { call, until, .. }: InitiatorCall) -> Result<Answer, Status> {
+    async fn call_unary(&self, call: Call, until: Instant) -> Result<Answer, Status> {
         let mut client = self.client.clone();
         Ok(match call {
             Call::Submit(request) => Answer::Submitted(
@@ -291,6 +312,12 @@ impl Connection {
             Call::Commit(request) => Answer::Committed(
                 client
                     .commit(request_with_deadline(request, until))
+                    .await?
+                    .into_inner(),
+            ),
+            Call::Abort(request) => Answer::Aborted(
+                client
+                    .abort(request_with_deadline(request, until))
                     .await?
                     .into_inner(),
             ),

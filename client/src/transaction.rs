@@ -113,8 +113,8 @@ impl Client {
         if self.has_pinned() {
             return Ok(());
         }
-        match self.id_from_cluster(timeout).await {
-            Ok((_, level)) if level >= Level::ANSWERS => Ok(()),
+        match self.ids_from_cluster(0, timeout).await {
+            Ok(issued) if issued.level >= Level::ANSWERS => Ok(()),
             Ok(_) => Err(SubmitError::Refused {
                 reason: ErrorReason::BadState,
                 message: format!(

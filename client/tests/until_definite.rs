@@ -6,11 +6,12 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::future::ready;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use futures::TryStreamExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::sync::{Barrier, watch};
@@ -29,7 +30,7 @@ use unanimo_proto::{
     BRANCH_KEY, BranchReport, BranchState, ErrorReason, Outcome, forbidden, refusal, tls_required, v1,
     with_retry_after,
 };
-use unanimo_transport::exchange::{Answers, Initiators};
+use unanimo_transport::exchange::{Answers, Initiators, answer};
 use unanimo_transport::{Acceptor, Keepalive, Peer, TcpConnector};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,6 +60,8 @@ struct ScriptedCoordinator {
     aborts: watch::Sender<Vec<v1::AbortTransactionRequest>>,
     /// The serial numbers of the certificates with which `submit` was called.
     serials: Arc<Mutex<BTreeSet<String>>>,
+    /// Whether it accepts streams, on which it knows no `Abort`.
+    has_streams: Arc<AtomicBool>,
 }
 
 impl ScriptedCoordinator {
@@ -69,6 +72,7 @@ impl ScriptedCoordinator {
             begun: Arc::default(),
             aborts: watch::Sender::default(),
             serials: Arc::default(),
+            has_streams: Arc::default(),
         };
         let address = this.serve(None).await;
         (this, address)
@@ -137,6 +141,7 @@ impl Coordinator for ScriptedCoordinator {
     async fn begin(&self, _: Request<v1::BeginRequest>) -> Result<Response<v1::BeginReply>, Status> {
         let number = self.begun.fetch_add(1, Ordering::SeqCst);
         Ok(Response::new(v1::BeginReply {
+            spare_ids: Vec::new(),
             identity: String::new(),
             cluster: "test".to_owned(),
             transaction: format!("018bcfe5-687b-7fff-bfff-{number:012}"),
@@ -214,12 +219,21 @@ impl Coordinator for ScriptedCoordinator {
         Err(refusal(ErrorReason::Outdated, "from an old copy"))
     }
 
-    /// Refuses the stream, so that the client falls back to unary calls.
+    /// Refuses the stream by default, so that the client falls back to unary calls.
     async fn exchange(
         &self,
-        _: Request<Streaming<v1::InitiatorCalls>>,
+        calls: Request<Streaming<v1::InitiatorCalls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        Err(Status::unimplemented("no streams"))
+        if !self.has_streams.load(Ordering::SeqCst) {
+            return Err(Status::unimplemented("no streams"));
+        }
+        // A decoder skips a field that it does not know.
+        let unknown = calls.into_inner().map_ok(|mut message| {
+            message.calls.iter_mut().for_each(|call| call.call = None);
+            message
+        });
+        let answers = answer::<Initiators, _, _>(unknown, std::future::pending(), |_| std::future::pending());
+        Ok(Response::new(answers))
     }
 }
 
@@ -737,6 +751,19 @@ async fn begin_joined(client: &Client) -> InteractiveTransaction {
     let mut channel = transaction.layer().layer(service);
     channel.call(http::Request::new(())).await.unwrap();
     transaction
+}
+
+#[tokio::test]
+async fn a_node_without_spare_ids_and_streamed_aborts_gets_unary_calls() {
+    let (coordinator, address) = ScriptedCoordinator::start([]).await;
+    coordinator.has_streams.store(true, Ordering::SeqCst);
+    let client = Client::connect("test".parse().unwrap(), [address]).unwrap();
+    for _ in 0..3 {
+        let aborted = begin_joined(&client).await.abort(TIMEOUT).await;
+        assert_eq!(aborted.unwrap(), Decision::Abort(AbortReason::Requested));
+    }
+    assert_eq!(coordinator.begun.load(Ordering::SeqCst), 3);
+    assert_eq!(coordinator.aborts.borrow().len(), 3);
 }
 
 #[tokio::test]

@@ -85,3 +85,6 @@ pub const OPENAPI: &str = include_str!("../unanimo/v1/openapi.yaml");
 
 /// The encoded descriptors of every `.proto` file, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/unanimo.descriptors.bin"));
+
+/// The most spare ids in a reply to `Begin`.
+pub const MAX_SPARE_IDS: u32 = 1024;

@@ -18,7 +18,7 @@ use unanimo_transport::check_size;
 use super::{ABORT_TIMEOUT, InteractiveTransaction};
 use crate::client::{COMMIT, begin_span};
 use crate::messages::check_cluster;
-use crate::node::{Connection, NodeClient};
+use crate::node::Connection;
 use crate::retry_failure::RetryFailure;
 use crate::transaction::{KeyRetries, refuse_malformed};
 use crate::{CallError, Client, Failure, KeyStatus, Outcome, SubmitError, Transaction};
@@ -151,7 +151,7 @@ impl KeyedCall {
     }
 
     async fn begin(&self) -> Result<InteractiveTransaction, CallError> {
-        let (id, level) = self.client.id_from_cluster(self.retries.remaining()).await?;
+        let (id, level) = self.client.interactive_id(self.retries.remaining()).await?;
         let timeout = attempt::voting_timeout(Duration::MAX, self.retries.remaining());
         Ok(InteractiveTransaction::new(
             self.client.clone(),
@@ -288,7 +288,7 @@ impl KeyedCall {
                 reports.members()
             })
         };
-        let committed = client.attempts.retry(self.retries.remaining(), call);
+        let committed = client.end_interactive(self.retries.remaining(), call);
         begin_span(COMMIT, Some(own)).scope(committed).await
     }
 
@@ -308,16 +308,13 @@ impl KeyedCall {
             attempt: self.attempt(vote),
             identity: client.pinned_identity(),
         };
-        let call = async |mut node: NodeClient, request| {
-            let reply: v1::AbortTransactionReply = node.abort(request).await?.into_inner();
+        let call = async |connection: Arc<Connection>, until| {
+            let reply = connection.abort(&request, until).await?;
             check_cluster(client.cluster(), &reply.cluster)?;
             client.pin(&reply.identity)?;
             Outcome::from_wire(&reply.transaction, reply.outcome, reply.key_state, Members::new)
         };
-        client
-            .attempts
-            .retry_unary(self.retries.remaining(), request, call)
-            .await
+        client.end_interactive(self.retries.remaining(), call).await
     }
 
     fn without_answer(&self, error: CallError) -> SubmitError {

@@ -39,6 +39,15 @@ impl RateLimit {
         self.take_at(Instant::now(), per_second)
     }
 
+    /// Takes up to `wanted` tokens for later use, and returns their number. Leaves half of the bucket to calls
+    /// that need a token at once.
+    pub(super) fn take_spare(&self, per_second: u32, wanted: u32) -> u32 {
+        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = wanted.min((bucket.tokens - f64::from(per_second) / 2.0) as u32);
+        bucket.tokens -= f64::from(taken);
+        taken
+    }
+
     fn take_at(&self, now: Instant, per_second: u32) -> Result<(), RateLimitError> {
         let rate = f64::from(per_second);
         let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);

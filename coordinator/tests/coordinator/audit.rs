@@ -246,6 +246,7 @@ async fn forward(
     serial: &str,
 ) -> Result<Response<v1::BeginReply>, Status> {
     let mut request = Request::new(v1::BeginRequest {
+        spare_ids: 0,
         cluster: "test".to_owned(),
     });
     let caller = "spiffe://test/client/leaked".parse().unwrap();
@@ -266,6 +267,7 @@ async fn a_revoked_certificate_is_refused_by_all_nodes_and_its_connections_end()
     let others = authority.connector("client/leaked");
     let begin = async |connector: &TlsConnector, address: &str| {
         let request = v1::BeginRequest {
+            spare_ids: 0,
             cluster: "test".to_owned(),
         };
         let mut client = CoordinatorClient::new(connector.channel(address).unwrap());

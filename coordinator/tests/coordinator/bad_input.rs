@@ -351,6 +351,7 @@ async fn begins_beyond_the_rate_limit_are_refused_with_a_retry_hint() {
     let a = TestParticipant::start(&cluster, "a").await;
     let mut client = cluster.coordinator(0).await;
     let begin = || v1::BeginRequest {
+        spare_ids: 0,
         cluster: "test".to_owned(),
     };
     let started = tokio::time::Instant::now();

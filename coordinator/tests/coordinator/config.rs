@@ -121,7 +121,12 @@ async fn a_running_node_reloads_valid_limits_and_rejects_invalid_ones() {
     let mut client = CoordinatorClient::connect(channel).await.unwrap();
     let mut begin = async || {
         let cluster = "demo".to_owned();
-        client.begin(v1::BeginRequest { cluster }).await
+        client
+            .begin(v1::BeginRequest {
+                spare_ids: 0,
+                cluster,
+            })
+            .await
     };
     until_known(async || begin().await).await.unwrap();
     let changed = "[limits]\nbegins_per_second = 1\n[retention]\nfuture_tolerance_ms = 5000\n";

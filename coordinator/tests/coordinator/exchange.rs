@@ -106,6 +106,33 @@ async fn a_stream_to_any_node_carries_many_transactions_and_names_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stream_carries_aborts() {
+    let cluster = TestCluster::start(1).await;
+    let a = TestParticipant::start(&cluster, "a").await;
+    let ((caller, _), transaction) = (initiator(&cluster, 0).await, new_transaction());
+    let abort = || InitiatorCall {
+        call: Call::Abort(v1::AbortTransactionRequest {
+            cluster: "test".to_owned(),
+            transaction: transaction.into(),
+            participants: vec!["a".to_owned()],
+            ..Default::default()
+        }),
+        until: Instant::now() + TIMEOUT,
+        trace: None,
+    };
+    let answer = until_known(async || {
+        caller
+            .call(abort, async |_| panic!("every node has streams"))
+            .await
+    });
+    let Answer::Aborted(reply) = answer.await.unwrap() else {
+        panic!("the answer belongs to another call");
+    };
+    assert!(!Outcome::try_from(reply.outcome).unwrap().0.is_commit());
+    eventually("the Abort is delivered", async || a.received().pop()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_participant_without_streams_gets_unary_calls() {
     let cluster = TestCluster::start(3).await;
     let (a, b) = (

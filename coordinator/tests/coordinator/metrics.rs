@@ -220,6 +220,7 @@ async fn begins_beyond_the_rate_limit_are_counted_and_start_nothing() {
     let mut refused = 0;
     for _ in 0..50 {
         let begin = v1::BeginRequest {
+            spare_ids: 0,
             cluster: "test".to_owned(),
         };
         if let Err(error) = client.begin(begin).await {

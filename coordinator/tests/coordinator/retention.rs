@@ -13,6 +13,7 @@ const DAY_MS: i64 = 86_400_000;
 
 async fn begin_at(cluster: &TestCluster, index: usize) -> Result<TransactionId, tonic::Status> {
     let request = v1::BeginRequest {
+        spare_ids: 0,
         cluster: "test".to_owned(),
     };
     let reply = cluster.coordinator(index).await.begin(request).await?;

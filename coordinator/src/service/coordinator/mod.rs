@@ -15,7 +15,7 @@ use unanimo_core::table::Level;
 use unanimo_core::{Address, AddressError, ClusterId, TransactionId, access};
 use unanimo_proto::v1::coordinator_server::Coordinator;
 use unanimo_proto::v1::inquiry_answer::Answer;
-use unanimo_proto::{ErrorReason, RegisterMessage, check_cluster, reason_of, v1, version_in};
+use unanimo_proto::{ErrorReason, MAX_SPARE_IDS, RegisterMessage, check_cluster, reason_of, v1, version_in};
 use unanimo_trace::{Span, TraceContext};
 use unanimo_transport::exchange::{Answers, Initiators, answer_initiators};
 
@@ -101,16 +101,30 @@ impl Coordinator for CoordinatorService {
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
         counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
-            self.begins.take(self.driver.limits().begins_per_second)?;
+            let per_second = self.driver.limits().begins_per_second;
+            self.begins.take(per_second)?;
             let Some(transaction) = self.new_id()? else {
                 let begin = async |mut leader: LeaderClient, request| leader.begin(request).await;
                 return self.forwarder.forward(request, begin).await;
             };
+            let level = self
+                .driver
+                .settings()
+                .map_or(Level::FIRST, |settings| settings.level);
+            // Below this level a client has to ask each time, to learn at once that it may number its calls.
+            let wanted = if level < Level::RECEIPTS {
+                0
+            } else {
+                request.get_ref().spare_ids.min(MAX_SPARE_IDS)
+            };
+            let spare = 0..self.begins.take_spare(per_second, wanted);
+            let spare = spare.map(|_| TransactionId::new(transaction.timestamp(), self.ids.random()).into());
             Ok(Response::new(v1::BeginReply {
+                spare_ids: spare.collect(),
                 cluster: self.cluster.as_str().into(),
                 identity: self.identity_to_pin(),
                 transaction: transaction.into(),
-                level: self.driver.settings().map_or(0, |settings| settings.level.0),
+                level: level.0,
             }))
         })
         .await

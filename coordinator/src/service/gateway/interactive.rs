@@ -92,11 +92,10 @@ pub(super) async fn begin(mut call: Call<'_>, text: String) -> Result<Response, 
     }
     let cluster = call.cluster();
     let reply = call
-        .reply(
-            call.node
-                .service
-                .begin(call.request(v1::BeginRequest { cluster })),
-        )
+        .reply(call.node.service.begin(call.request(v1::BeginRequest {
+            spare_ids: 0,
+            cluster,
+        })))
         .await?;
     let transaction: TransactionId = reply.transaction.parse().map_err(Problem::unreadable_reply)?;
     let context = Context {

@@ -42,6 +42,7 @@ impl Exchange for Initiators {
         match &call.call {
             Call::Submit(submit) => submit.encoded_len(),
             Call::Commit(commit) => commit.encoded_len(),
+            Call::Abort(abort) => abort.encoded_len(),
         }
     }
 
@@ -125,6 +126,10 @@ pub fn answer_initiators<C: Coordinator + Clone>(
                     Call::Commit(request) => {
                         let request = with_deadline(to_unary(request, peer, trace), until);
                         Answer::Committed(coordinator.commit(request).await?.into_inner())
+                    }
+                    Call::Abort(request) => {
+                        let request = with_deadline(to_unary(request, peer, trace), until);
+                        Answer::Aborted(coordinator.abort(request).await?.into_inner())
                     }
                 })
             };

@@ -299,6 +299,7 @@ impl Coordinator for CoordinatorService {
         let mut state = self.0.lock().unwrap();
         state.begun += 1;
         Ok(Response::new(v1::BeginReply {
+            spare_ids: Vec::new(),
             identity: String::new(),
             cluster: CLUSTER.to_owned(),
             transaction: super::transaction(state.begun).to_string(),
