@@ -40,10 +40,15 @@ pub(super) async fn read_census(leader: &Operator, patience: Duration) -> Result
 
 /// None if no transaction has waited for long.
 pub(super) fn problem(census: &Census) -> Option<String> {
+    // While a page is open, the leader reuses a long count.
+    let counted = match Duration::from_millis(census.age_ms) > STUCK {
+        true => format!(" (counted {} ago)", format_age(census.age_ms)),
+        false => String::new(),
+    };
     (census.count > 0).then(|| {
         format!(
-            "transactions that have waited for over {LONG_WAIT:?}: {}{}, the oldest for {}. `unanimo transactions --stuck` lists \
-             them, and `unanimo why ID` names the cause",
+            "transactions that have waited for over {LONG_WAIT:?}: {}{}, the oldest for {}{counted}. `unanimo transactions \
+             --stuck` lists them, and `unanimo why ID` names the cause",
             at_least(census),
             census.count,
             format_age(census.oldest_ms)
