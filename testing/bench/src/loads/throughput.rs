@@ -1,5 +1,7 @@
 //! The loads with a closed loop, which compare the throughput of several variants turn by turn.
 
+use std::time::Duration;
+
 use super::row::{Figure, label};
 use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::figures::Slice;
@@ -9,6 +11,8 @@ use crate::{ClusterSettings, Figures, Pace, PaymentMode, Ratio, Size, Turns};
 pub(super) const IN_FLIGHT: usize = 64;
 /// Clients of ten hot rows.
 const HOT_IN_FLIGHT: usize = 32;
+/// Length of the unmeasured slice of each variant.
+const WARM_UP: Duration = Duration::from_millis(250);
 
 /// A payment mode with a number of clients, and its slice of each turn.
 struct Variant {
@@ -87,6 +91,10 @@ async fn alternate<const N: usize>(
     variants: [(PaymentMode, usize); N],
     turns: Turns,
 ) -> Result<[Variant; N], Problem> {
+    // The first turn would otherwise pay for opening connections and preparing statements.
+    for (mode, clients) in variants {
+        testbed.slice(mode, Pace::InFlight(clients), WARM_UP).await?;
+    }
     let mut variants = variants.map(|(mode, clients)| Variant {
         mode,
         clients,
