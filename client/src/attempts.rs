@@ -194,7 +194,7 @@ impl<'a> RetryState<'a> {
         if mutants::is_on(Mutant::M21) && reach == Reach::Unanswered {
             return Err(no_answer(ErrorReason::NoLeader));
         }
-        if !matches!(reason, Some(ErrorReason::Overloaded)) {
+        if !matches!(reason, Some(ErrorReason::Overloaded | ErrorReason::DiskLow)) {
             self.nodes.avoid(index);
         }
         if self.all_refuse() {

@@ -81,6 +81,8 @@ pub use commands::{
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use ids::{IdSource, RandomIds};
+#[doc(hidden)]
+pub use node::SyntheticNode;
 pub use node::{
     DevError, DevNode, ExportError, IncomingConnections, Parts, RunError, export_metrics, run, run_from,
     run_with, watch_exporter,

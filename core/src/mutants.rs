@@ -63,6 +63,7 @@ pub enum Mutant {
     F4,
     F5,
     F6,
+    F7,
 }
 
 /// Whether the bug is enabled in this process.
@@ -145,7 +146,7 @@ impl Mutant {
     ];
 
     /// The mutants of the full-stack simulation.
-    pub const FULL_STACK: [Self; 4] = [Self::F2, Self::F4, Self::F5, Self::F6];
+    pub const FULL_STACK: [Self; 5] = [Self::F2, Self::F4, Self::F5, Self::F6, Self::F7];
 
     /// The mutant with this name, such as `M4`.
     pub fn named(name: &str) -> Option<Self> {
@@ -215,6 +216,7 @@ impl Mutant {
             Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
             Self::F6 => "a service leaves the reports of its nested calls out of its reply",
+            Self::F7 => "a node that restarts does not index the idempotency keys in its table",
         }
     }
 }

@@ -87,11 +87,12 @@ spec:
               port: metrics
             periodSeconds: 2
             timeoutSeconds: 2
-          # docs/operations/sizing.md has the memory for your load.
+          # With the volume below, enough for 15 million remembered transactions: 170 a second for a day. See
+          # docs/operations/sizing.md.
           resources:
             requests:
               cpu: 500m
-              memory: 1Gi
+              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

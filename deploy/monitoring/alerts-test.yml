@@ -197,3 +197,19 @@ tests:
             exp_annotations:
               summary: Messages of the consumer orders wait for its database.
               action: Its log has the reason.
+
+  # A large table has a reserve of more than a tenth of its disk.
+  - interval: 1m
+    input_series:
+      - {series: 'unanimo_coordinator_disk_size_bytes{instance="large"}', values: 100x10}
+      - {series: 'unanimo_coordinator_disk_available_bytes{instance="large"}', values: 40x4 30x5}
+      - {series: 'unanimo_coordinator_disk_reserve_bytes{instance="large"}', values: 25x10}
+    alert_rule_test:
+      - {alertname: UnanimoDiskFull, eval_time: 4m}
+      - alertname: UnanimoDiskFull
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {instance: large, severity: page}
+            exp_annotations:
+              summary: 30% of the disk of large is free. Below the node's reserve, the cluster refuses new transactions.
+              action: Make room, or shorten the retention window (`unanimo set-retention`).

@@ -115,11 +115,14 @@ groups:
           summary: "{{ $labels.instance }} refuses calls of {{ $labels.call }}, because a limit is reached."
           action: Find the slow or unreachable participant or node before you raise the limit.
       - alert: UnanimoDiskFull
-        expr: unanimo_coordinator_disk_available_bytes / unanimo_coordinator_disk_size_bytes < 0.1
+        expr: >-
+          unanimo_coordinator_disk_available_bytes / unanimo_coordinator_disk_size_bytes < 0.1
+          or (unanimo_coordinator_disk_available_bytes / unanimo_coordinator_disk_size_bytes
+          and unanimo_coordinator_disk_available_bytes < 1.25 * unanimo_coordinator_disk_reserve_bytes)
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free. A node whose disk is full stops."
+          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free. Below the node's reserve, the cluster refuses new transactions."
           action: Make room, or shorten the retention window (`unanimo set-retention`).
       - alert: UnanimoDiskSlow
         expr: >-

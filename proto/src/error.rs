@@ -55,10 +55,12 @@ pub enum ErrorReason {
     Premature,
     /// The context of an interactive transaction is missing, corrupt or expired.
     BadContext,
+    /// The disk of a coordinator is nearly full; nothing was started.
+    DiskLow,
 }
 
 impl ErrorReason {
-    const ALL: [Self; 17] = [
+    const ALL: [Self; 18] = [
         Self::Malformed,
         Self::WrongCluster,
         Self::WrongTarget,
@@ -76,6 +78,7 @@ impl ErrorReason {
         Self::Expired,
         Self::Premature,
         Self::BadContext,
+        Self::DiskLow,
     ];
 
     /// The text on the wire.
@@ -98,6 +101,7 @@ impl ErrorReason {
             Self::Expired => "EXPIRED",
             Self::Premature => "PREMATURE",
             Self::BadContext => "BAD_CONTEXT",
+            Self::DiskLow => "DISK_LOW",
         }
     }
 
@@ -112,7 +116,7 @@ impl ErrorReason {
             Self::Expired | Self::Premature => Code::OutOfRange,
             Self::UnknownParticipant => Code::NotFound,
             Self::RequestMismatch => Code::AlreadyExists,
-            Self::Overloaded => Code::ResourceExhausted,
+            Self::Overloaded | Self::DiskLow => Code::ResourceExhausted,
             // Not ABORTED, which callers would read as the outcome. Callers retry after UNAVAILABLE, which is
             // safe.
             Self::OutcomeUnknown | Self::NoLeader | Self::ShuttingDown | Self::Recovering => {
@@ -128,7 +132,10 @@ impl ErrorReason {
     /// Whether the refusal is temporary, and proves that this copy of the call started nothing.
     #[doc(hidden)]
     pub const fn is_deferral(self) -> bool {
-        matches!(self, Self::Overloaded | Self::NoLeader | Self::Premature)
+        matches!(
+            self,
+            Self::Overloaded | Self::NoLeader | Self::Premature | Self::DiskLow
+        )
     }
 
     /// Whether the refusal is permanent: the call started nothing, and a retry gets the same answer.
@@ -149,6 +156,7 @@ impl ErrorReason {
             // A retry may succeed, because the clocks advance, and another leader may read a different time.
             | Self::Premature
             | Self::Overloaded
+            | Self::DiskLow
             | Self::NoLeader
             | Self::OutcomeUnknown
             | Self::ShuttingDown

@@ -6,7 +6,7 @@ use thiserror::Error;
 use unanimo_core::table::Level;
 use unanimo_core::{ParticipantId, RequestError, RequestHash, TransactionId};
 
-use crate::raft::ProposeError;
+use crate::raft::{NodeId, ProposeError};
 
 /// Error of a call to the driver. `service/status.rs` maps it to a status code.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -153,6 +153,17 @@ pub(crate) enum DriverError {
     /// The participant runs from an old copy of its data (R11).
     #[error("{0}")]
     Outdated(String),
+    /// A voter's free disk space is below its reserve; nothing was started (R14).
+    #[error(
+        "the disk of node {node} is low: {} MiB are free, and it keeps {} MiB in reserve; nothing was started. The cluster accepts new \
+         transactions again when old ones have expired, or the disk has more room",
+        available >> 20, reserve >> 20
+    )]
+    DiskLow {
+        node: NodeId,
+        available: u64,
+        reserve: u64,
+    },
     /// This node's storage failed; the process is about to stop (R10).
     #[error("the storage of this node failed: {0}")]
     StorageFailed(String),

@@ -83,6 +83,7 @@ pub(crate) use operators::{
 pub(crate) use participant_calls::{Failure, HealthReport, is_without_reply};
 use registrations::{ParticipantVersions, PendingRegistrations};
 pub(crate) use requests::{DecidedAttempt, Timing};
+pub(crate) use retention::{KEYS_PER_COMMAND, RECORDS_PER_COMMAND};
 use state::DriverState;
 use state::active_transactions::Ages;
 use state::in_doubt::InDoubtTransactions;

@@ -28,6 +28,7 @@ pub(super) const PEER_SILENT: &str = "unanimo_coordinator_peer_silent_seconds";
 pub(super) const LOG_SYNC_TIME: &str = "unanimo_coordinator_log_sync_seconds";
 pub(super) const DISK_AVAILABLE: &str = "unanimo_coordinator_disk_available_bytes";
 pub(super) const DISK_SIZE: &str = "unanimo_coordinator_disk_size_bytes";
+pub(super) const DISK_RESERVE: &str = "unanimo_coordinator_disk_reserve_bytes";
 pub(super) const REFUSALS: &str = "unanimo_coordinator_refusals_total";
 pub(super) const FORBIDDEN: &str = "unanimo_coordinator_forbidden_total";
 pub(super) const CONNECTIONS_REFUSED: &str = "unanimo_coordinator_connections_refused_total";
@@ -74,7 +75,7 @@ const fn metric(name: &'static str, kind: MetricKind, unit: Unit, meaning: &'sta
     }
 }
 
-const ALL: [Metric; 39] = {
+const ALL: [Metric; 40] = {
     use MetricKind::{Counter, Gauge, Histogram};
     [
         metric(
@@ -190,6 +191,12 @@ const ALL: [Metric; 39] = {
             Gauge,
             Unit::Bytes,
             "Space that this node may still use on the disk of its data folder.",
+        ),
+        metric(
+            DISK_RESERVE,
+            Gauge,
+            Unit::Bytes,
+            "The free space below which the cluster refuses new transactions.",
         ),
         metric(
             DISK_SIZE,

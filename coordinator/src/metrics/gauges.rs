@@ -6,9 +6,9 @@ use metrics::{Gauge, Histogram, gauge, histogram};
 use unanimo_core::ParticipantId;
 
 use super::catalogue::{
-    CLUSTER_TIME_STILL, COMPLETING, DISK_AVAILABLE, DISK_SIZE, IN_FLIGHT, IS_LEADER, LEADER_KNOWN,
-    OLDEST_COMPLETING, OLDEST_IN_FLIGHT, OVERDUE_VOTES, PEER_LAG, PEER_SILENT, PLAIN_TEXT_ACCEPTED,
-    RETENTION, TERM, UNAPPLIED, VOTE_TIME, WAITING_DECISIONS, WATERMARK_AGE,
+    CLUSTER_TIME_STILL, COMPLETING, DISK_AVAILABLE, DISK_RESERVE, DISK_SIZE, IN_FLIGHT, IS_LEADER,
+    LEADER_KNOWN, OLDEST_COMPLETING, OLDEST_IN_FLIGHT, OVERDUE_VOTES, PEER_LAG, PEER_SILENT,
+    PLAIN_TEXT_ACCEPTED, RETENTION, TERM, UNAPPLIED, VOTE_TIME, WAITING_DECISIONS, WATERMARK_AGE,
 };
 
 /// One sample of a node's gauges.
@@ -29,6 +29,7 @@ pub(crate) struct NodeGauges {
     pub(crate) cluster_time_age: Duration,
     pub(crate) disk_available_bytes: u64,
     pub(crate) disk_size_bytes: u64,
+    pub(crate) disk_reserve_bytes: u64,
 }
 
 impl NodeGauges {
@@ -49,6 +50,7 @@ impl NodeGauges {
         gauge!(WATERMARK_AGE).set(self.watermark_age.unwrap_or_default().as_secs_f64());
         gauge!(CLUSTER_TIME_STILL).set(self.cluster_time_age.as_secs_f64());
         gauge!(DISK_AVAILABLE).set(self.disk_available_bytes as f64);
+        gauge!(DISK_RESERVE).set(self.disk_reserve_bytes as f64);
         gauge!(DISK_SIZE).set(self.disk_size_bytes as f64);
     }
 }

@@ -35,6 +35,7 @@ mod observer;
 mod parts;
 mod server;
 mod shutdown;
+mod synthetic;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -51,7 +52,7 @@ use unanimo_transport::Acceptor;
 use crate::cluster::{Bootstrap, ClusterNodes, LocalNode, OwnAddress};
 use crate::config::{Config, LiveLimits, TlsConfig};
 use crate::driver::Driver;
-use crate::process::{DiskSpaceReader, ReloadSignal};
+use crate::process::ReloadSignal;
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};
 pub use dev::{DevError, DevNode};
@@ -63,6 +64,7 @@ pub use parts::Parts;
 pub use server::IncomingConnections;
 use server::Services;
 use shutdown::Node;
+pub use synthetic::SyntheticNode;
 
 /// Runs one node until `shutdown` completes or the node fails.
 pub async fn run(
@@ -165,7 +167,7 @@ async fn run_node(
     if let Some(credentials) = &credentials {
         credentials.revoke(driver.revoked_certificates());
     }
-    let disk = DiskSpaceReader::of(config.data.clone(), parts.background);
+    let disk = replica.disk().clone();
     let observer = observe(replica.clone(), driver.clone(), clock, credentials, disk.clone());
     let observer = tokio::spawn(replica.supervise("the metrics observer", observer));
     let observer = AbortOnDropHandle::new(observer);
@@ -239,6 +241,7 @@ fn replica_options(config: &Config) -> ReplicaOptions {
     // Raft messages until the bootstrap admits it.
     options.answer_when_new = false;
     options.peers.clone_from(&config.peers);
+    options.folder.clone_from(&config.data);
     options.heartbeat_ms = config.raft.heartbeat_ms;
     options.election_min_ms = config.raft.election_min_ms;
     options.election_max_ms = config.raft.election_max_ms;

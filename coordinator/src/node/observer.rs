@@ -161,5 +161,6 @@ fn gauges(
         cluster_time_age: cluster_time.unchanged_for(horizon.time),
         disk_available_bytes: space.available,
         disk_size_bytes: space.size,
+        disk_reserve_bytes: space.reserve,
     }
 }

@@ -1,4 +1,4 @@
-//! Free disk space, for the status and the gauges of a node.
+//! Free disk space, for admission, the status and the gauges of a node.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,16 +27,32 @@ pub(crate) struct DiskSpace {
     /// The space that this process may still use.
     pub(crate) available: u64,
     pub(crate) size: u64,
+    /// The available space that the node needs to go on without new transactions.
+    pub(crate) reserve: u64,
+}
+
+impl DiskSpace {
+    pub(crate) fn is_low(self) -> bool {
+        self.available < self.reserve
+    }
 }
 
 impl DiskSpaceReader {
-    pub(crate) fn of(folder: PathBuf, background: DiskExecutor) -> Self {
+    /// `reserve` computes the reserve from the size of the disk.
+    pub(crate) fn of(
+        folder: PathBuf,
+        reserve: impl Fn(u64) -> u64 + Send + Sync + 'static,
+        background: DiskExecutor,
+    ) -> Self {
         let read = move || {
-            statvfs(folder.as_path()).map_or(DiskSpace::default(), |disk| {
+            let disk = statvfs(folder.as_path()).ok().filter(|disk| disk.blocks() > 0);
+            disk.map_or(DiskSpace::default(), |disk| {
                 let block = disk.fragment_size();
+                let size = disk.blocks() * block;
                 DiskSpace {
                     available: disk.blocks_available() * block,
-                    size: disk.blocks() * block,
+                    size,
+                    reserve: reserve(size),
                 }
             })
         };
@@ -88,7 +104,11 @@ mod tests {
     async fn a_disk_that_hangs_blocks_no_task() {
         let (answer, answers) = channel();
         let answers = Mutex::new(answers);
-        let room = |available| DiskSpace { available, size: 10 };
+        let room = |available| DiskSpace {
+            available,
+            size: 10,
+            reserve: 1,
+        };
         answer.send(room(5)).unwrap();
         let read = move || {
             let answer = answers.lock().unwrap().recv_timeout(Duration::from_secs(60));

@@ -12,7 +12,7 @@ use std::thread::available_parallelism;
 
 use tokio::runtime::{Builder, Runtime};
 
-pub(crate) use disk_space::DiskSpaceReader;
+pub(crate) use disk_space::{DiskSpace, DiskSpaceReader};
 pub(crate) use http_request::serve_request;
 pub use log::{LOG_FILTER, LogFormat, LogLines, LogOutput, log_to};
 pub use signals::{ReloadSignal, server_signals, until_terminated};

@@ -12,6 +12,10 @@ const ENTRIES_PER_MESSAGE: u64 = 1000;
 const BACKOFF: &str = "50ms 100ms 200ms ...500ms";
 
 pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
+    if options.snapshot_every_entries == 0 {
+        let reason = "snapshot_every_entries must be at least 1".to_owned();
+        return Err(StartError::Options { reason });
+    }
     let config = Config {
         cluster_name: options.cluster.to_string(),
         heartbeat_interval: options.heartbeat_ms,
@@ -19,8 +23,8 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         election_timeout_max: options.election_max_ms,
         install_snapshot_timeout: options.snapshot_timeout_ms,
         max_payload_entries: ENTRIES_PER_MESSAGE,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
-        // Leaves purging to `log::purger`.
+        // Leaves snapshots to `snapshot::schedule`, and purging to `log::purge`.
+        snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         // The proposer and the journal batch already.
         api_batch_linger_ms: Some(0),
@@ -55,12 +59,6 @@ fn check(config: &Config) -> Result<(), StartError> {
     }
     if config.allow_log_reversion != Some(false) {
         return refuse("a node that lost its log must not return under its old id");
-    }
-    let SnapshotPolicy::LogsSinceLast(entries) = config.snapshot_policy else {
-        return refuse("snapshots must be on: otherwise the log grows without bound");
-    };
-    if entries == 0 {
-        return refuse("snapshot_every_entries must be at least 1");
     }
     Ok(())
 }
@@ -104,13 +102,6 @@ mod tests {
         assert!(
             check(&Config {
                 allow_log_reversion: Some(true),
-                ..config.clone()
-            })
-            .is_err()
-        );
-        assert!(
-            check(&Config {
-                snapshot_policy: SnapshotPolicy::Never,
                 ..config
             })
             .is_err()

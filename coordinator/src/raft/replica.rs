@@ -22,16 +22,18 @@ use super::adapter::type_config::{Commands, Metrics, Raft, TypeConfig};
 use super::error::{ProposeError, StartError};
 use super::failure::{Cause, NodeFailure};
 use super::log::purge;
-use super::network::leader_watch::{LeaderContact, LeaderWatch};
+use super::network::leader_watch::{LeaderContact, LeaderWatch, WatchedLeader};
 use super::network::outbound::Network;
 use super::network::rejoin_guard::RejoinGuard;
 use super::network::service::RaftService;
 use super::network::snapshot_intake::SnapshotIntake;
+use super::snapshot::schedule::{self, DiskReserve};
 use super::status::{self, LagMeter};
 use super::storage::Storage;
 use super::table::layout::{RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES, record_bytes, registration_bytes};
 use super::types::{Leader, Leadership, NodeId, ReplicaOptions, ReplicaParts, ReplicaStatus};
 use super::{entry_size, raft_config};
+use crate::process::DiskSpaceReader;
 
 /// How long a node waits for a snapshot that an operator requests.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -66,6 +68,7 @@ pub(super) struct ReplicaState {
     rejoin_guard: Arc<RejoinGuard>,
     leader_contact: Arc<LeaderContact>,
     lag: Arc<LagMeter>,
+    disk: DiskSpaceReader,
 }
 
 impl Replica {
@@ -81,7 +84,7 @@ impl Replica {
     ) -> Result<(Self, RaftService), StartError> {
         let config = raft_config::of(&options)?;
         let (connector, background) = (Arc::clone(&parts.connector), parts.background);
-        let opening = options.clone();
+        let (opening, segment_bytes) = (options.clone(), parts.journal_options.segment_bytes);
         let opened = run_blocking(background, move || Storage::open(&opening, parts)).await;
         let (storage, writer) = opened.map_err(StartError::Thread)??;
         let network = Network::new(
@@ -119,17 +122,20 @@ impl Replica {
             Arc::clone(&lag),
             stopping.clone(),
         );
+        let followed = watch::Sender::default();
         let watch = LeaderWatch::new(
             options.cluster.clone(),
             raft.clone(),
             connector,
             Arc::clone(network.addresses()),
             Arc::clone(&leader_contact),
+            followed.subscribe(),
         );
         let watching = watch.run(stopping.clone());
         tokio::spawn(failure.supervise("the leader's failure detector", watching));
         let purging = purge::run(
             raft.clone(),
+            storage.log().clone(),
             snapshots,
             network.transfers().subscribe(),
             options.keep_entries,
@@ -140,10 +146,18 @@ impl Replica {
         let publishing = publish_leadership(
             raft.metrics(),
             leadership.clone(),
+            followed,
             failure.clone(),
             stopping.clone().drop_guard(),
         );
         tokio::spawn(failure.supervise("the publisher of leadership changes", publishing));
+        let reserve = Arc::new(DiskReserve::new(segment_bytes, storage.snapshots()));
+        let reserved = Arc::clone(&reserve);
+        let disk = DiskSpaceReader::of(
+            options.folder.clone(),
+            move |size| reserved.bytes(size),
+            background,
+        );
         let shared = ReplicaState {
             options,
             raft,
@@ -159,8 +173,12 @@ impl Replica {
             rejoin_guard,
             leader_contact,
             lag,
+            disk: disk.clone(),
         };
         let shared = Arc::new(shared);
+        let scheduling = schedule::run(Arc::downgrade(&shared), disk, reserve);
+        let scheduling = shared.stopping.clone().run_until_cancelled_owned(scheduling);
+        tokio::spawn(failure.supervise("the snapshot schedule", scheduling));
         Ok((Self { shared }, service))
     }
 
@@ -288,6 +306,10 @@ impl Replica {
 
     pub(crate) fn lag(&self) -> &LagMeter {
         &self.shared.lag
+    }
+
+    pub(crate) fn disk(&self) -> &DiskSpaceReader {
+        &self.shared.disk
     }
 
     /// Takes a durable snapshot of everything applied, which lets the log be purged.
@@ -421,23 +443,22 @@ async fn warn_of_other_address(raft: &Raft, options: &ReplicaOptions) {
     }
 }
 
-/// Publishes the leadership until openraft stops, then cancels `_stopping`.
+/// Publishes the leadership until openraft stops, then cancels `_stopping`. openraft's metrics change with
+/// every append, so other tasks wait for these channels instead.
 async fn publish_leadership(
     mut metrics: openraft::alias::WatchReceiverOf<TypeConfig, Metrics>,
     leadership: watch::Sender<Leadership>,
+    followed: watch::Sender<Option<WatchedLeader>>,
     failure: NodeFailure,
     _stopping: DropGuard,
 ) {
     loop {
-        let (now, running) = {
+        let running = {
             let metrics = metrics.borrow_watched();
-            (status::leadership(&metrics), metrics.running_state.clone())
+            publish_change(&leadership, status::leadership(&metrics));
+            publish_change(&followed, WatchedLeader::of(&metrics));
+            metrics.running_state.clone()
         };
-        leadership.send_if_modified(|published| {
-            let changed = *published != now;
-            *published = now;
-            changed
-        });
         match running {
             Ok(()) if metrics.changed().await.is_ok() => {}
             Ok(()) | Err(Fatal::Stopped) => break,
@@ -450,4 +471,8 @@ async fn publish_leadership(
             ..Leadership::default()
         }
     });
+}
+
+fn publish_change<T: PartialEq>(channel: &watch::Sender<T>, now: T) {
+    channel.send_if_modified(|published| std::mem::replace(published, now) != *published);
 }

@@ -9,6 +9,7 @@
 //! registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,11 +31,13 @@ use super::adapter::type_config::{
 use super::entry_size::SHARED_BATCH_BYTES;
 use super::error::StartError;
 use super::failure::NodeFailure;
+use super::snapshot::file::pair_bytes;
 use super::snapshot::install;
 use super::snapshot::store::{Snapshot, SnapshotFile, SnapshotStore};
 use super::table::applied_state::{AppliedState, check_level};
 use super::table::caches::{OperatorLists, RegistrationCache};
 use super::table::indexed_batch::IndexedBatch;
+use super::table::key_index::KeyIndex;
 use super::table::layout::{
     APPLIED, AUDIT, BINDINGS, HORIZON, INSTALLING, RECORDS, REGISTRATIONS, REVOKED, ReadTableError,
 };
@@ -44,6 +47,9 @@ use crate::audit_log;
 /// Maximum number of entries in one batch. Bounds how long the proposer of the first entry waits.
 const ENTRIES_PER_BATCH: usize = 256;
 
+/// The keys in a snapshot, in ascending order.
+const SNAPSHOT_RANGES: [(&[u8], &[u8]); 6] = [RECORDS, HORIZON, BINDINGS, REVOKED, REGISTRATIONS, AUDIT];
+
 /// Clones share one table.
 #[derive(Clone)]
 pub(super) struct StateMachine {
@@ -51,7 +57,7 @@ pub(super) struct StateMachine {
 }
 
 struct StateMachineState {
-    table: Arc<dyn Table>,
+    table: Arc<KeyIndex>,
     registrations: RegistrationCache,
     snapshots: Arc<SnapshotStore>,
     background: DiskExecutor,
@@ -84,6 +90,8 @@ impl StateMachine {
             .transpose()?
             .unwrap_or_default();
         applied.check()?;
+        let table = Arc::new(KeyIndex::open(table)?);
+        table.follow(applied.settings);
         let (applied, lists) = (Mutex::new(applied), Mutex::new(OperatorLists::read(&*table)?));
         let (images, building) = (BeforeImages::default(), Mutex::new(()));
         let shared = Arc::new(StateMachineState {
@@ -98,6 +106,11 @@ impl StateMachine {
             building,
         });
         Ok(Self { shared })
+    }
+
+    /// The table for reads. The one that was passed to `open` does not find idempotency keys.
+    pub(super) fn table(&self) -> Arc<dyn Table> {
+        self.shared.table.clone()
     }
 
     pub(super) fn applied(&self) -> AppliedState {
@@ -133,6 +146,20 @@ impl StateMachine {
     pub(super) fn take_snapshot(&self) -> io::Result<SnapshotFile> {
         self.shared.build()
     }
+
+    /// About the size that a snapshot would have. Reads the whole table on this thread.
+    pub(super) fn measure_snapshot(&self) -> io::Result<u64> {
+        let shared = &self.shared;
+        let _building = shared.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let ((view, _), mut bytes) = (shared.open_view(), 0);
+        for range in SNAPSHOT_RANGES {
+            shared.fail_stop(view.read(range, |entries| {
+                bytes += entries.iter().map(pair_bytes).sum::<u64>();
+                Ok(())
+            }))?;
+        }
+        Ok(bytes)
+    }
 }
 
 impl StateMachineState {
@@ -156,9 +183,11 @@ impl StateMachineState {
         let _building = self.building.lock().unwrap_or_else(PoisonError::into_inner);
         self.table.checkpoint().map_err(io::Error::other)?;
         let (view, state) = self.open_view();
+        let progress = self.snapshots.progress();
         self.snapshots.build(&state, |writer| {
-            for range in [RECORDS, HORIZON, BINDINGS, REVOKED, REGISTRATIONS, AUDIT] {
+            for range in SNAPSHOT_RANGES {
                 view.read(range, |entries| {
+                    progress.store(writer.length(), Ordering::Relaxed);
                     entries.iter().try_for_each(|(key, value)| writer.put(key, value))
                 })?;
             }
@@ -173,6 +202,7 @@ impl StateMachineState {
 
     fn install(&self, snapshot: SnapshotFile) -> io::Result<()> {
         let snapshot = self.snapshots.publish(snapshot)?;
+        self.table.follow(snapshot.state().settings);
         install::install(&*self.table, &snapshot)?;
         self.registrations.clear();
         *self.lists() = OperatorLists::read(&*self.table)?;
@@ -252,6 +282,7 @@ impl<'a> ApplyBatch<'a> {
         }
         let (shared, mut state) = (self.shared, self.state);
         state.settings = self.batch.settings();
+        shared.table.follow(state.settings);
         let lists = self.batch.lists();
         let (mut batch, registrations) = self.batch.into_batch();
         batch.put(APPLIED, state.encode());

@@ -58,9 +58,8 @@ impl Storage {
         )?;
         let on_failure = failure.clone();
         log.journal().on_failure(move |failed| on_failure.report(failed));
-        let table = parts.table;
         let machine = StateMachine::open(
-            Arc::clone(&table),
+            parts.table,
             Arc::clone(&snapshots),
             parts.background,
             failure.clone(),
@@ -68,8 +67,8 @@ impl Storage {
         let storage = Self {
             log,
             log_syncs,
+            table: machine.table(),
             machine,
-            table,
             snapshots,
             background: parts.background,
             failure,

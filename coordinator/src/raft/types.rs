@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,10 +59,13 @@ pub(crate) struct ReplicaOptions {
     /// `election_min_ms` and `election_max_ms`. Default 600: a lower value lets a stalled disk depose
     /// leaders, and a higher one leaves the cluster without a leader for seconds.
     pub(crate) election_max_ms: u64,
-    /// Entries between snapshots. Default 100,000: some tens of MiB of log.
+    /// The folder whose disk has the log, the table and the snapshots. Without one, no disk is ever low.
+    pub(crate) folder: PathBuf,
+    /// The most entries between snapshots of a small table: see [`schedule`](super::snapshot::schedule).
+    /// Default 100,000.
     pub(crate) snapshot_every_entries: u64,
-    /// Entries that stay in the log although a snapshot covers them. A follower that lags by fewer entries
-    /// catches up from the log, which is much cheaper than a snapshot. Default 100,000.
+    /// The most entries that stay in the log although a snapshot covers them: see
+    /// [`purge`](super::log::purge). Default 100,000.
     pub(crate) keep_entries: u64,
     /// Cache for the newest entries of the log. Older ones are read from disk. Default 64 MiB.
     pub(crate) cached_log_bytes: usize,
@@ -86,6 +90,7 @@ impl ReplicaOptions {
             heartbeat_ms: 100,
             election_min_ms: 300,
             election_max_ms: 600,
+            folder: PathBuf::new(),
             snapshot_every_entries: 100_000,
             keep_entries: 100_000,
             cached_log_bytes: 64 * 1024 * 1024,

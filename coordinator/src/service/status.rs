@@ -15,6 +15,8 @@ const NO_LEADER_RETRY: Duration = Duration::from_millis(50);
 const OVERLOAD_RETRY: Duration = Duration::from_millis(100);
 /// Retry hint for a registration beyond the limit of participants, which an operator has to raise.
 const TOO_MANY_PARTICIPANTS_RETRY: Duration = Duration::from_secs(5);
+/// Retry hint while a disk is low. Space returns in steps that are at least this far apart.
+const DISK_LOW_RETRY: Duration = Duration::from_secs(1);
 
 impl From<DriverError> for Status {
     fn from(error: DriverError) -> Self {
@@ -53,6 +55,7 @@ impl From<DriverError> for Status {
             DriverError::LevelTooLow { .. } => refusal(ErrorReason::BadState, message),
             DriverError::GenerationWaits { .. } => refusal(ErrorReason::BadState, message),
             DriverError::Outdated(_) => refusal(ErrorReason::Outdated, message),
+            DriverError::DiskLow { .. } => with_retry_after(ErrorReason::DiskLow, message, DISK_LOW_RETRY),
             DriverError::StorageFailed(_) => refusal(ErrorReason::StorageFailed, message),
         }
     }

@@ -304,7 +304,7 @@ async fn a_node_whose_writes_fail_exits_and_confirms_nothing_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_exits_on_a_full_disk_and_recovers_once_space_is_freed() {
-    let disk = SmallDisk::of_mib(48);
+    let disk = SmallDisk::of_mib(128);
     let mut nodes = Nodes::start(vec![folder(disk.path(), 0)]);
     let a = TestParticipant::start_unregistered("a").await;
     nodes.register(&a).await;

@@ -19,6 +19,7 @@ mod config;
 mod copies;
 mod deployment;
 mod dev;
+mod disk_space;
 mod exchange;
 mod fail_stop;
 mod generations;

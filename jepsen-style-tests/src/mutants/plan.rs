@@ -94,7 +94,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // A vote has to be requested again after the participant's restart, as a new leader does.
         Mutant::M46 => vec![keys("kill-all"), model()],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
-        Mutant::F2 | Mutant::F4 | Mutant::F5 => Vec::new(),
+        Mutant::F2 | Mutant::F4 | Mutant::F5 | Mutant::F7 => Vec::new(),
         Mutant::F6 => vec![Detector::run("booking", "kill-participant")],
     }
 }

@@ -50,8 +50,10 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
-    /// Measure the cost of retaining this many decisions, instead of the usual points.
-    #[arg(long, value_name = "DECISIONS", conflicts_with = "single")]
+    /// Measure what this many retained transactions cost a node, and a tenth of them, instead of the usual
+    /// points.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "bank", "tls", "early_answer"])]
+    #[arg(value_parser = clap::value_parser!(u64).range(bench::retention_cost::MIN_RETAINED..))]
     pub(crate) retained: Option<u64>,
     /// Compare HTTP and JSON with unary gRPC calls, instead of the usual points.
     #[arg(long, conflicts_with_all = ["single", "retained", "bank", "tls", "early_answer", "html"])]

@@ -127,7 +127,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         return print(&http_cost::measure(&settings, plan.turns).await?, arguments.json);
     }
     if let Some(decisions) = arguments.retained {
-        let retained = retention_cost::measure(&settings, decisions, plan.turns, progress).await?;
+        let retained = retention_cost::measure(&settings.folder, decisions, progress).await?;
         return print(&retained, arguments.json);
     }
     let results = bench::run(&settings, &plan, progress).await?;

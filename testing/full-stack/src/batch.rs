@@ -16,7 +16,7 @@ use crate::run::RunResult;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its
 /// event.
-const COUNTERS: [&str; 39] = [
+const COUNTERS: [&str; 40] = [
     "another_request_refused",
     "outcome_queried",
     "branch_aborted",
@@ -52,6 +52,7 @@ const COUNTERS: [&str; 39] = [
     "told_committed",
     "told_unknown",
     "unknown_outcome_retried",
+    "key_retried",
     "unsynced_commit_lost",
     "voted_no",
     "voted_read_only",

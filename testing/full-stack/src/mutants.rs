@@ -10,11 +10,12 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, run_seed};
 
 /// The mutants that are tested unless `--only` is given.
-const DEFAULT_MUTANTS: [Mutant; 11] = [
+const DEFAULT_MUTANTS: [Mutant; 12] = [
     Mutant::F2,
     Mutant::F4,
     Mutant::F5,
     Mutant::F6,
+    Mutant::F7,
     Mutant::M1,
     Mutant::M8,
     Mutant::M9,

@@ -300,7 +300,12 @@ impl RunChecker<'_> {
     fn tables(&self) -> Result<Vec<(String, Vec<Entry>)>, TableError> {
         let nodes = self.machines.values().filter(|machine| machine.is_node());
         nodes
-            .map(|node| Ok((node.name.to_string(), node.table.scan(&[], None, usize::MAX)?)))
+            .map(|node| {
+                Ok((
+                    node.name.to_string(),
+                    bindings_by_key(node.table.scan(&[], None, usize::MAX)?),
+                ))
+            })
             .collect()
     }
 
@@ -360,6 +365,21 @@ fn collect_evidence(
         in_doubt,
         holding,
     })
+}
+
+/// Moves every binding under its idempotency key. A node stores it there or in its `t` entry, depending on the
+/// cluster's level when the node wrote it.
+fn bindings_by_key(stored: Vec<Entry>) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for (key, mut value) in stored {
+        if key.starts_with(b"t") && !value.is_empty() {
+            let binding = [&[0x0A, 16], &key[1..17], &std::mem::take(&mut value)[..]].concat();
+            entries.push(([b"k", &key[17..]].concat(), binding));
+        }
+        entries.push((key, value));
+    }
+    entries.sort();
+    entries
 }
 
 #[cfg(test)]

@@ -225,7 +225,12 @@ impl ClusterStatus {
             ));
         }
         let (available, size) = (status.disk_available_bytes, status.disk_bytes);
-        if available < size / 10 {
+        if available < status.disk_reserve_bytes {
+            problems.push(format!(
+                "the disk of node {id} is nearly full, with {} left: the cluster refuses new transactions",
+                gibibytes(available)
+            ));
+        } else if available < size / 10 {
             problems.push(format!(
                 "the disk of node {id} is nearly full, with {} left: the node exits when the disk is full",
                 gibibytes(available)

@@ -19,9 +19,11 @@ pub struct RaftConfig {
     /// The maximum election timeout, which is also the leader's lease: after a longer stall the leader
     /// refuses proposals.
     pub election_max_ms: u64,
-    /// Entries between two snapshots of the decision table.
+    /// The most entries between two snapshots of a small decision table. Those of a larger one are spaced
+    /// by its size.
     pub snapshot_every_entries: u64,
-    /// Entries kept behind a snapshot, so that a follower can catch up from the log after a short outage.
+    /// The most entries kept behind a snapshot, so that a follower can catch up from the log after a short
+    /// outage.
     pub keep_entries: u64,
     /// The size of a segment of the log, in MiB. The next one is preallocated, so the log takes at least
     /// twice this.

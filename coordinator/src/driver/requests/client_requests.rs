@@ -179,6 +179,12 @@ impl Driver {
                 }
                 CommitStep::JoinOrStart => freshness = Freshness::Applied,
             }
+            if let Err(refusal) = self.shared.low_disk.check()
+                && new.slot.is_none()
+                && !self.shared.leader.runs(transaction)
+            {
+                return Err(refusal);
+            }
             let begin = |deadline| request.start(deadline);
             let (active, _repeated) = match self.shared.start_run(&mut new, term, begin)? {
                 StartResult::New(active) => (active, None),

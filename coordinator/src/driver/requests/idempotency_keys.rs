@@ -157,6 +157,9 @@ impl Driver {
                 KeyStep::Bind { binding, starts } => break (binding, starts),
             }
         };
+        if starts {
+            shared.low_disk.check()?;
+        }
         binding.holder = binding.holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
         let slot = starts
             .then(|| shared.admit(request.members(), request.operation_bytes()))

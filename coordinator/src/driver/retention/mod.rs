@@ -6,6 +6,7 @@
 //! idempotency key is dropped when its transaction is forgotten.
 
 mod expiry_scan;
+pub(super) mod low_disk;
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -27,10 +28,10 @@ const SETTINGS_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a leader polls the nodes' clocks until a majority has replied.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of records in a command. Their ids take 16 KiB of the log.
-const RECORDS_PER_COMMAND: usize = 1024;
+pub(crate) const RECORDS_PER_COMMAND: usize = 1024;
 /// Maximum number of idempotency keys in a command. With their clients and transactions they take less than
 /// 32 KiB of the log, and their changes fit into one entry even if a large binding refills each slot.
-const KEYS_PER_COMMAND: usize = 128;
+pub(crate) const KEYS_PER_COMMAND: usize = 128;
 
 /// Advances cluster time and drops expired entries while this node leads.
 pub(super) async fn run(weak: &Weak<DriverState>, term: u64) {

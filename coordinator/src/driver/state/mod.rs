@@ -29,6 +29,7 @@ use unanimo_transport::{Clock, Connector};
 
 use super::DriverError;
 use super::participant_calls::Participants;
+use super::retention::low_disk::LowDisk;
 use super::transaction_usage::TransactionUsage;
 use crate::config::{LiveLimits, RetentionConfig};
 use crate::ids::IdSource;
@@ -51,6 +52,7 @@ pub(super) struct DriverState {
     pub(super) leader: LeaderState,
     pub(super) usage: Arc<TransactionUsage>,
     pub(super) lost: LostTransactions,
+    pub(super) low_disk: LowDisk,
     pub(super) recent_decisions: Arc<RecentDecisions>,
     pub(super) tasks: DriverTasks,
 }
@@ -87,6 +89,7 @@ impl DriverState {
             leader: LeaderState::new(Arc::clone(&usage)),
             usage,
             lost: LostTransactions::default(),
+            low_disk: LowDisk::default(),
             recent_decisions,
             tasks,
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::timeout;
+use tonic::transport::Channel;
 use unanimo_core::coordinator::WallClocks;
 use unanimo_core::table::AuditEntry;
 use unanimo_core::{ClusterId, Timestamp};
@@ -78,7 +79,16 @@ impl PeerNodes {
 
     /// The status of the node at this address. None after an error or a timeout.
     pub(in crate::driver) async fn status(&self, address: &str) -> Option<GetStatusReply> {
-        let channel = self.connector.channel(address).ok()?;
+        self.status_over(self.channel(address)?).await
+    }
+
+    /// A new connection, for a caller that polls.
+    pub(in crate::driver) fn channel(&self, address: &str) -> Option<Channel> {
+        self.connector.channel(address).ok()
+    }
+
+    /// As [`status`](Self::status), over this connection.
+    pub(in crate::driver) async fn status_over(&self, channel: Channel) -> Option<GetStatusReply> {
         let request = GetStatusRequest {
             cluster: self.cluster.as_str().into(),
             omit_participants: true,

@@ -18,11 +18,22 @@ use crate::raft::adapter::type_config::{Entry, LogId, Vote};
 use crate::raft::error::StartError;
 use wire::raft_record::{Identity, Purge, Record as Kind, Truncation};
 
+/// Disk space that an entry takes beyond its record: its frame, and the frame with its commit index.
+const ENTRY_OVERHEAD_BYTES: u64 = 88;
+
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     log_id: LogId,
     sequence: Sequence,
     bytes: u32,
+    /// The disk space of all earlier entries, counted from any origin.
+    offset: u64,
+}
+
+impl Slot {
+    fn end(&self) -> u64 {
+        self.offset + u64::from(self.bytes) + ENTRY_OVERHEAD_BYTES
+    }
 }
 
 /// An entry from the cache, or its position in the journal.
@@ -218,6 +229,7 @@ impl LogIndex {
             log_id: entry.log_id,
             sequence,
             bytes,
+            offset: self.slots.back().map_or(0, Slot::end),
         });
         self.cache.push_back(entry);
         self.cache_bytes += bytes as usize;
@@ -287,6 +299,27 @@ impl LogIndex {
                 None => EntrySource::Journal(self.slots[at].log_id, self.slots[at].sequence),
             })
             .collect()
+    }
+
+    /// The offset at which the entries up to `index` end.
+    fn offset_after(&self, index: u64) -> u64 {
+        let later = self.slots.partition_point(|slot| slot.log_id.index <= index);
+        match self.slots.get(later) {
+            Some(slot) => slot.offset,
+            None => self.slots.back().map_or(0, Slot::end),
+        }
+    }
+
+    /// The disk space of the entries after `after`, up to `last`.
+    pub(super) fn bytes_between(&self, after: u64, last: u64) -> u64 {
+        self.offset_after(last).saturating_sub(self.offset_after(after))
+    }
+
+    /// The lowest index after which the entries up to `last` take at most `bytes`. Zero if all entries fit.
+    pub(super) fn purge_limit(&self, last: u64, bytes: u64) -> u64 {
+        let from = self.offset_after(last).saturating_sub(bytes);
+        let dropped = self.slots.partition_point(|slot| slot.offset < from);
+        dropped.checked_sub(1).map_or(0, |at| self.slots[at].log_id.index)
     }
 
     /// Shortens `start..end` so that its entries total at most `bytes`, but keeps at least one entry. Returns

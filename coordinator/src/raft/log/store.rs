@@ -26,7 +26,6 @@ use unanimo_journal::{
 };
 
 use super::index::{EntrySource, LogIndex};
-use super::purge;
 use super::record::{LogIdentity, Record, decode_entry};
 use crate::raft::adapter::type_config::{Entry, LogId, TypeConfig, Vote};
 use crate::raft::entry_size::MAX_APPEND_BYTES;
@@ -99,6 +98,16 @@ impl LogStore {
     /// The latest vote. It may not be durable yet.
     pub(in crate::raft) fn vote(&self) -> Option<Vote> {
         self.lock().vote
+    }
+
+    /// The disk space of the entries after `after`, up to `last`.
+    pub(in crate::raft) fn bytes_between(&self, after: u64, last: u64) -> u64 {
+        self.lock().bytes_between(after, last)
+    }
+
+    /// The lowest index after which the entries up to `last` take at most `bytes`.
+    pub(in crate::raft) fn purge_limit(&self, last: u64, bytes: u64) -> u64 {
+        self.lock().purge_limit(last, bytes)
     }
 
     fn lock(&self) -> MutexGuard<'_, LogIndex> {
@@ -260,15 +269,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let end = self.lock().end_within(start, end, MAX_APPEND_BYTES);
-        let entries = self.try_get_log_entries(start..end).await?;
-        // Checked after the read, because the log may be purged at any time.
-        if start < end
-            && entries.first().is_none_or(|first| first.log_id.index != start)
-            && let Some(upto) = self.lock().purged.filter(|upto| upto.index >= start)
-        {
-            return Ok(vec![purge::marker(start, &upto)]);
-        }
-        Ok(entries)
+        // openraft purges no entry that a replication task may still read.
+        self.try_get_log_entries(start..end).await
     }
 }
 

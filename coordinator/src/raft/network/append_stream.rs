@@ -18,7 +18,7 @@ use crate::raft::adapter::type_config::TypeConfig;
 type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 pub(super) type Replies<'a> = BoxStream<'a, Result<AppendResult, RpcError>>;
 
-/// Sends the requests until one fails `Network::check_append`. The stream of replies ends with the first
+/// Sends the requests until one fails `Network::check_vote`. The stream of replies ends with the first
 /// error.
 pub(super) async fn replicate<S>(peer: &mut RaftPeer, mut input: S) -> Result<Replies<'_>, RpcError>
 where
@@ -59,7 +59,7 @@ where
     let (network, target, sending) = (peer.network.clone(), peer.target, progress.clone());
     let requests = requests
         .take_while(move |request| {
-            let refusal = network.check_append(request).err();
+            let refusal = network.check_vote(&request.vote).err();
             std::future::ready(refusal.is_none_or(|refusal| sending.refusal.set(refusal).is_err()))
         })
         .map({

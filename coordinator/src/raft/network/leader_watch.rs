@@ -19,7 +19,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,7 @@ use unanimo_proto::v1::{GetStatusReply, GetStatusRequest};
 use unanimo_transport::Connector;
 
 use super::addresses::Addresses;
-use crate::raft::adapter::type_config::{Raft, Vote};
+use crate::raft::adapter::type_config::{Metrics, Raft, Vote};
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of probes. A dying process may close its listener after its connections, so a single probe
@@ -53,14 +53,26 @@ pub(in crate::raft) struct LeaderWatch {
     connector: Arc<dyn Connector>,
     addresses: Arc<Addresses>,
     contact: Arc<LeaderContact>,
+    followed: watch::Receiver<Option<WatchedLeader>>,
 }
 
 /// The leader that this node follows.
 #[derive(Clone, Debug, PartialEq)]
-struct WatchedLeader {
+pub(in crate::raft) struct WatchedLeader {
     vote: Vote,
     node: u64,
     address: String,
+}
+
+impl WatchedLeader {
+    /// None if there is no leader, or if this node leads or is not a voter.
+    pub(in crate::raft) fn of(metrics: &Metrics) -> Option<Self> {
+        let node = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
+        let (vote, membership) = (metrics.vote, &metrics.membership_config);
+        let address = membership.get_node(&node)?.addr.clone();
+        let votes = membership.voter_ids().any(|voter| voter == metrics.id);
+        votes.then_some(Self { vote, node, address })
+    }
 }
 
 /// A follower that may replace a dead leader.
@@ -86,6 +98,7 @@ impl LeaderWatch {
         connector: Arc<dyn Connector>,
         addresses: Arc<Addresses>,
         contact: Arc<LeaderContact>,
+        followed: watch::Receiver<Option<WatchedLeader>>,
     ) -> Self {
         Self {
             cluster,
@@ -93,6 +106,7 @@ impl LeaderWatch {
             connector,
             addresses,
             contact,
+            followed,
         }
     }
 
@@ -148,12 +162,10 @@ impl LeaderWatch {
     }
 
     async fn until_leader_changes(&self, followed: Option<&WatchedLeader>) {
-        let mut metrics = self.raft.server_metrics();
-        while self.followed_leader().as_ref() == followed {
-            if metrics.changed().await.is_err() {
-                // The replica has stopped, and cancels this task.
-                return std::future::pending().await;
-            }
+        let mut changes = self.followed.clone();
+        if changes.wait_for(|now| now.as_ref() != followed).await.is_err() {
+            // The replica has stopped, and cancels this task.
+            std::future::pending().await
         }
     }
 
@@ -243,19 +255,8 @@ impl LeaderWatch {
         timeout(limit, AdminClient::new(node).get_status(request)).await
     }
 
-    /// The leader to watch. None if there is no leader, or if this node leads or is not a voter.
     fn followed_leader(&self) -> Option<WatchedLeader> {
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
-        let membership = &metrics.membership_config;
-        let address = membership.get_node(&leader)?.addr.clone();
-        let votes = membership.voter_ids().any(|voter| voter == metrics.id);
-        votes.then_some(WatchedLeader {
-            vote: metrics.vote,
-            node: leader,
-            address,
-        })
+        self.followed.borrow().clone()
     }
 
     /// Whether the address refuses connections, or another node serves there.

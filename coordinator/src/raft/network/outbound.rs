@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::raft::AppendEntriesRequest;
 use tonic::metadata::MetadataMap;
 use unanimo_core::ClusterId;
 use unanimo_core::mutants::{self, Mutant};
@@ -20,8 +19,7 @@ use unanimo_transport::Connector;
 use super::addresses::Addresses;
 use super::connection_pool::ConnectionPool;
 use super::reachability::{RaftCalls, Reachability};
-use crate::raft::adapter::type_config::{TypeConfig, Vote};
-use crate::raft::log::purge;
+use crate::raft::adapter::type_config::Vote;
 use crate::raft::log::store::LogStore;
 use crate::raft::snapshot::transfers::SnapshotTransfers;
 use crate::raft::state_machine::StateMachine;
@@ -100,12 +98,5 @@ impl Network {
             return Ok(());
         }
         Err(format!("this node no longer holds the vote {vote}"))
-    }
-
-    pub(super) fn check_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), String> {
-        if request.entries.first().is_some_and(purge::is_marker) {
-            return Err("the follower lacks purged entries and needs a snapshot".to_owned());
-        }
-        self.check_vote(&request.vote)
     }
 }

@@ -40,6 +40,11 @@ enum ChunkKind {
 /// A key and its value.
 pub(in crate::raft) type Pair = (Vec<u8>, Vec<u8>);
 
+/// The bytes of an entry in the file: key and value, each with its length.
+pub(in crate::raft) fn pair_bytes((key, value): &Pair) -> u64 {
+    (2 * size_of::<u32>() + key.len() + value.len()) as u64
+}
+
 pub(in crate::raft) struct SnapshotWriter {
     file: Arc<dyn DiskFile>,
     offset: u64,
@@ -89,6 +94,11 @@ impl SnapshotWriter {
         } else {
             Ok(())
         }
+    }
+
+    /// The length of the file so far.
+    pub(in crate::raft) fn length(&self) -> u64 {
+        self.offset
     }
 
     /// Writes the trailer and syncs the file. Returns its length.

@@ -25,10 +25,20 @@ pub(in crate::raft) struct SnapshotStore {
     disk: Arc<dyn Disk>,
     cluster: ClusterId,
     newest: Mutex<Option<PublishedSnapshot>>,
-    published_index: watch::Sender<u64>,
+    extent: watch::Sender<SnapshotExtent>,
+    /// The bytes so far of the snapshot that is being built.
+    progress: Arc<AtomicU64>,
     temporaries: AtomicU64,
     /// Set by the first disk error: the state of the disk is unknown.
     failed: AtomicBool,
+}
+
+/// How far the newest snapshot reaches, and its size. Zeros without a snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::raft) struct SnapshotExtent {
+    /// The last log entry that it covers.
+    pub(in crate::raft) index: u64,
+    pub(in crate::raft) bytes: u64,
 }
 
 struct PublishedSnapshot {
@@ -95,7 +105,8 @@ impl SnapshotStore {
             disk,
             cluster,
             newest: Mutex::new(None),
-            published_index: watch::Sender::default(),
+            extent: watch::Sender::default(),
+            progress: Arc::default(),
             temporaries: AtomicU64::new(0),
             failed: AtomicBool::new(false),
         };
@@ -110,7 +121,10 @@ impl SnapshotStore {
                 continue;
             }
             match store.check(name) {
-                Ok(newest) => *store.lock() = Some(newest),
+                Ok(newest) => {
+                    store.announce(&*newest.file, &newest.state)?;
+                    *store.lock() = Some(newest);
+                }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     tracing::error!(name, %error, "damaged snapshot renamed; using an older one or the log");
                     store.disk.rename(name, &format!("{name}{DAMAGED}"))?;
@@ -180,9 +194,27 @@ impl SnapshotStore {
         self.lock().as_ref().and_then(|newest| newest.state.last_applied)
     }
 
-    /// Subscribes to the last log index of each snapshot that is published from here on.
-    pub(in crate::raft) fn subscribe(&self) -> watch::Receiver<u64> {
-        self.published_index.subscribe()
+    /// Never waits for the disk.
+    pub(in crate::raft) fn extent(&self) -> SnapshotExtent {
+        *self.extent.borrow()
+    }
+
+    /// Subscribes to each snapshot that is published from here on.
+    pub(in crate::raft) fn subscribe(&self) -> watch::Receiver<SnapshotExtent> {
+        self.extent.subscribe()
+    }
+
+    fn announce(&self, file: &dyn DiskFile, state: &AppliedState) -> io::Result<()> {
+        if let Some(last) = state.last_applied {
+            let (index, bytes) = (last.index, file.length()?);
+            self.extent.send_replace(SnapshotExtent { index, bytes });
+        }
+        Ok(())
+    }
+
+    /// The bytes so far of the snapshot that is being built; zero while none is.
+    pub(in crate::raft) fn progress(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.progress)
     }
 
     /// Writes and publishes a snapshot of this state. If a newer snapshot exists, returns it instead.
@@ -198,11 +230,13 @@ impl SnapshotStore {
             writer.finish()
         };
         self.latch(write())?;
-        self.publish(SnapshotFile {
+        let published = self.publish(SnapshotFile {
             file,
             state: state.clone(),
             temporary: Some(temporary),
-        })
+        });
+        self.progress.store(0, Ordering::Relaxed);
+        published
     }
 
     /// Starts to receive a snapshot from another node.
@@ -258,9 +292,7 @@ impl SnapshotStore {
         if let Some(older) = newest.replace(published) {
             self.disk.remove(&older.name)?;
         }
-        if let Some(last) = state.last_applied {
-            self.published_index.send_replace(last.index);
-        }
+        self.announce(&*file, &state)?;
         Ok(SnapshotFile {
             file,
             state,

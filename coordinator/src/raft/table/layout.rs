@@ -18,6 +18,8 @@
 //!
 //! `u` and `t` are indexes, derived from the records and the `k` keys, and not part of snapshots. With them a
 //! leader finds unfinished transactions and expired idempotency keys without a full scan.
+//!
+//! On disk, the value of a `k` key is normally in its `t` entry: see [`key_index`](super::key_index).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -93,7 +95,7 @@ impl From<ReadTableError> for io::Error {
 }
 
 /// Packs the entries into blocks of `base`, which saves writes because transactions arrive in id order.
-/// Idempotency keys are left out: they arrive in random order, so each would rewrite a block.
+/// Bindings that are stored under `k` are left out: they arrive in random order, so each would rewrite a block.
 pub(crate) fn packed_table(base: Arc<dyn Table>) -> PackedTable {
     PackedTable::new(base).except(BINDINGS.0)
 }
@@ -125,7 +127,7 @@ pub(super) fn binding_key(slot: &KeySlot) -> Vec<u8> {
     binding
 }
 
-pub(super) fn bound_key(transaction: TransactionId, slot: &[u8]) -> Vec<u8> {
+pub(in crate::raft) fn bound_key(transaction: TransactionId, slot: &[u8]) -> Vec<u8> {
     let mut bound = key(b't', &transaction.as_u128().to_be_bytes());
     bound.extend_from_slice(slot);
     bound
@@ -182,6 +184,24 @@ pub(in crate::raft) fn transaction_of(key: &[u8]) -> Result<TransactionId, Unrea
 pub(super) fn participant_of(key: &[u8]) -> Result<ParticipantId, UnreadableRecord> {
     let name = String::from_utf8_lossy(key.get(1..).unwrap_or_default());
     Ok(ParticipantId::new(&name).map_err(MalformedMessage::from)?)
+}
+
+/// Visits the entries of a range in order. They are read page by page, so they may change meanwhile.
+pub(in crate::raft) fn for_each_entry<E: From<TableError>>(
+    table: &dyn Table,
+    (from, until): (&[u8], &[u8]),
+    mut visit: impl FnMut(Vec<u8>, Vec<u8>) -> Result<(), E>,
+) -> Result<(), E> {
+    const PAGE: usize = 1024;
+    let mut from = from.to_vec();
+    loop {
+        let page = table.scan(&from, Some(until), PAGE)?;
+        let Some((last, _)) = page.last() else {
+            return Ok(());
+        };
+        from = [last, [0].as_slice()].concat();
+        page.into_iter().try_for_each(|(key, value)| visit(key, value))?;
+    }
 }
 
 fn read<T>(

@@ -1,7 +1,7 @@
 //! A consistent view of the table for a snapshot, while entries are applied.
 //!
 //! While a view is open, each batch first saves the before-images of its keys, and the view reads them in
-//! place of the current values. Reading and applying exclude each other only for a page at a time.
+//! place of the current values. Applying never waits while the view reads the table.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,10 +9,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use unanimo_table::{Batch, Entry, Table, TableError};
 
+use super::key_index::{restore, split};
+use super::layout::{BINDINGS, KEYS_BY_TRANSACTION, UNENDED, for_each_entry};
+use super::sort_passes::{Pass, sort_in_passes};
+
 const PAGE: usize = 512;
 
-/// The before-images for the open view. Their number needs no limit of its own: a snapshot is written in
-/// seconds, and the proposer limits how many keys change in that time.
+/// The before-images for the open view. Their number needs no limit of its own: the proposer limits how many
+/// keys change while a snapshot is written.
 #[derive(Default)]
 pub(in crate::raft) struct BeforeImages {
     open: Mutex<Option<Images>>,
@@ -42,7 +46,9 @@ impl BeforeImages {
         let mut open = self.lock();
         if let Some(images) = &mut *open {
             for (key, _) in batch.changes() {
-                if !images.contains_key(key) {
+                // No snapshot has the indexes.
+                let is_index = key.starts_with(KEYS_BY_TRANSACTION.0) || key.starts_with(UNENDED.0);
+                if !is_index && !images.contains_key(key) {
                     images.insert(key.to_vec(), table.get(key)?);
                 }
             }
@@ -73,32 +79,76 @@ impl ReadView<'_> {
         (from, until): (&[u8], &[u8]),
         mut visit: impl FnMut(Vec<Entry>) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut next = Some(from.to_vec());
-        while let Some(from) = next {
-            let (entries, following) = self.page(&from, until).map_err(io::Error::other)?;
-            visit(entries)?;
-            next = following;
+        if (from, until) == BINDINGS {
+            return self.read_bindings(visit);
         }
-        Ok(())
+        let mut from = from.to_vec();
+        loop {
+            let page = self
+                .table
+                .scan(&from, Some(until), PAGE)
+                .map_err(io::Error::other)?;
+            let Some((last, _)) = page.last() else {
+                return visit(self.undo_changes(page, &from, until));
+            };
+            let next = [last, [0].as_slice()].concat();
+            visit(self.undo_changes(page, &from, &next))?;
+            from = next;
+        }
     }
 
-    /// The first entries from `from` on, and the start of the next page.
-    fn page(&self, from: &[u8], until: &[u8]) -> Result<(Vec<Entry>, Option<Vec<u8>>), TableError> {
+    /// Every binding has a `t` entry, which keeps its place while the binding does not change.
+    fn read_bindings(&self, mut visit: impl FnMut(Vec<Entry>) -> io::Result<()>) -> io::Result<()> {
+        let read = |pass: &mut Pass| {
+            let mut binding_key = BINDINGS.0.to_vec();
+            let offered = for_each_entry(self.table, KEYS_BY_TRANSACTION, |key, stored| {
+                if let Some((transaction, slot)) = split(&key) {
+                    binding_key.truncate(BINDINGS.0.len());
+                    binding_key.extend_from_slice(slot);
+                    pass.offer(&binding_key, || restore(transaction, &stored));
+                }
+                Ok::<_, TableError>(())
+            });
+            offered.map_err(io::Error::other)
+        };
+        sort_in_passes(BINDINGS, read, |pass| {
+            let (mut items, mut from) = (pass.items.into_iter().peekable(), pass.from);
+            while from < pass.until {
+                let mut page = Vec::with_capacity(PAGE);
+                for (key, value) in items.by_ref().take(PAGE) {
+                    let value = match value {
+                        Some(value) => Some(value),
+                        None => self.table.get(&key).map_err(io::Error::other)?,
+                    };
+                    page.extend(value.map(|value| (key, value)));
+                }
+                let next = items.peek().map_or(&pass.until, |(key, _)| key).clone();
+                visit(self.undo_changes(page, &from, &next))?;
+                from = next;
+            }
+            Ok(())
+        })
+    }
+
+    /// Replaces the changed entries in a page of `from..until` by their before-images. Every change that the
+    /// page shows has saved its before-image earlier.
+    fn undo_changes(&self, page: Vec<Entry>, from: &[u8], until: &[u8]) -> Vec<Entry> {
         let open = self.images.lock();
-        let page = self.table.scan(from, Some(until), PAGE)?;
-        let next = page.last().map(|(last, _)| [last, [0].as_slice()].concat());
-        let end = next.as_deref().unwrap_or(until);
-        let mut entries: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
         let changed = open
-            .as_ref()
-            .map(|images| images.range(from.to_vec()..end.to_vec()));
-        for (key, before) in changed.into_iter().flatten() {
+            .iter()
+            .flat_map(|images| images.range(from.to_vec()..until.to_vec()));
+        let mut changed = changed.peekable();
+        if changed.peek().is_none() {
+            return page;
+        }
+        let mut entries: BTreeMap<Vec<u8>, Vec<u8>> = page.into_iter().collect();
+        for (key, before) in changed {
             match before {
                 Some(value) => drop(entries.insert(key.clone(), value.clone())),
                 None => drop(entries.remove(key)),
             }
         }
-        Ok((entries.into_iter().collect(), next))
+        entries.into_iter().collect()
     }
 }
 

@@ -168,8 +168,18 @@ pub(super) fn state_machine(table: &MemoryTable, snapshots: &Arc<SnapshotStore>)
     .unwrap()
 }
 
+/// All entries, with every binding under its `k` key, wherever it is stored.
 pub(super) fn contents(table: &dyn Table) -> Vec<(Vec<u8>, Vec<u8>)> {
-    table.scan(&[], None, usize::MAX).unwrap()
+    let mut entries = Vec::new();
+    for (key, mut value) in table.scan(&[], None, usize::MAX).unwrap() {
+        if key[0] == b't' && !value.is_empty() {
+            let binding = [&[0x0A, 16], &key[1..17], &std::mem::take(&mut value)[..]].concat();
+            entries.push(([b"k", &key[17..]].concat(), binding));
+        }
+        entries.push((key, value));
+    }
+    entries.sort();
+    entries
 }
 
 /// Applies entries without responders.

@@ -23,7 +23,6 @@ use crate::raft::table::expiry::scan_expired_keys;
 use crate::raft::table::layout::{self, BINDING_BYTES, BINDINGS, packed_table};
 use crate::raft::{ProposeError, entry_size};
 
-/// A state machine at the highest level.
 struct Machine {
     machine: StateMachine,
     table: Arc<dyn Table>,
@@ -31,22 +30,31 @@ struct Machine {
 }
 
 impl Machine {
+    /// At the highest level.
     async fn on(table: impl Table) -> Self {
-        let table: Arc<dyn Table> = Arc::new(table);
+        let mut this = Self::at_first_level(table);
+        this.raise_level(Level::HIGHEST).await;
+        this
+    }
+
+    fn at_first_level(table: impl Table) -> Self {
         let store = snapshots(&SimulatedDisk::new());
-        let machine = StateMachine::open(table.clone(), store, DiskExecutor::Tasks, NodeFailure::new());
-        let mut this = Self {
-            machine: machine.unwrap(),
-            table,
-            entries: 0,
-        };
+        let machine =
+            StateMachine::open(Arc::new(table), store, DiskExecutor::Tasks, NodeFailure::new()).unwrap();
+        Self {
+            table: machine.table(),
+            entries: machine.applied_index(),
+            machine,
+        }
+    }
+
+    async fn raise_level(&mut self, level: Level) {
         let level = Command::Configure(Setting::Level {
-            level: Level::HIGHEST,
+            level,
             identity: ClusterIdentity::from_u128(1),
             window: Duration::from_secs(60),
         });
-        this.apply(&[level]).await;
-        this
+        self.apply(&[level]).await;
     }
 
     async fn apply(&mut self, commands: &[Command]) {
@@ -112,10 +120,74 @@ async fn random_keys_take_a_bounded_amount_of_disk_each() {
     }
     sled.checkpoint().unwrap();
     let per_key = bytes_in(folder.path()) / KEYS;
-    assert!(per_key < 600, "{per_key} bytes for each key");
-    // The waste of packed keys grows with the table, so a small table shows little of it.
-    let entries = sled.scan(BINDINGS.0, Some(BINDINGS.1), usize::MAX).unwrap();
-    assert_eq!(entries.len() as u64, KEYS, "keys share entries");
+    assert!(per_key < 400, "{per_key} bytes for each key");
+
+    // A snapshot has the keys in another order than the table.
+    let folder = TempDir::new().unwrap();
+    let opened = SledTable::open(folder.path().join("table"), SledOptions::new("decision")).unwrap();
+    let mut follower = Machine::at_first_level(packed_table(Arc::new(opened.table))).machine;
+    let snapshot = machine.machine.take_snapshot().unwrap();
+    follower
+        .install_snapshot(&snapshot.state().meta(), snapshot)
+        .await
+        .unwrap();
+    let per_key = bytes_in(folder.path()) / KEYS;
+    assert!(per_key < 400, "{per_key} bytes for each installed key");
+}
+
+#[tokio::test]
+async fn bindings_leave_the_place_where_earlier_versions_look_only_at_a_level_that_they_refuse() {
+    let table = MemoryTable::new();
+    let under_keys = || {
+        table
+            .scan(BINDINGS.0, Some(BINDINGS.1), usize::MAX)
+            .unwrap()
+            .len()
+    };
+    let mut machine = Machine::at_first_level(table.clone());
+    machine.raise_level(Level::RECOVERY).await;
+    machine.apply(&[bind_as(1, 1, 1), bind_as(1, 2, 2)]).await;
+    assert_eq!(under_keys(), 2);
+    machine.raise_level(Level::HIGHEST).await;
+    // The second client changes the shared slot of key 2, which moves.
+    machine
+        .apply(&[bind_as(1, 3, 3), bind_as(2, 2, 4), bind_as(1, 1, 5)])
+        .await;
+    assert_eq!(under_keys(), 1);
+    for machine in [&machine, &Machine::at_first_level(table.clone())] {
+        let bound = [1, 2, 3].map(|key| machine.binding(key).transaction);
+        assert_eq!(bound, [1, 2, 3].map(transaction));
+        machine.assert_installs_in(&MemoryTable::new()).await;
+    }
+    machine.close_below(9).await;
+    let page = scan_expired_keys(&*machine.table, None, 10).unwrap().unwrap();
+    machine.apply(&[Command::Release { keys: page.expired }]).await;
+    assert!(contents(&table).iter().all(|(key, _)| !b"kt".contains(&key[0])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_is_found_while_it_passes_from_attempt_to_attempt() {
+    let mut machine = Machine::on(MemoryTable::new()).await;
+    let attempt = |number| changed(bind(7, number), |binding| binding.attempt = Attempt::OneShot);
+    machine.apply(&[attempt(0)]).await;
+    let table = Arc::clone(&machine.table);
+    let reader = std::thread::spawn(move || {
+        while layout::binding(&*table, &slot(7, 0))
+            .unwrap()
+            .unwrap()
+            .transaction
+            < transaction(3000)
+        {}
+    });
+    for number in 0..3000 {
+        let (mut abort, mut next) = (decide(number, 1, 1), attempt(number + 1));
+        if let (Command::Decide(proposal), Command::Bind { after, .. }) = (&mut abort, &mut next) {
+            (proposal.decision, *after) = (Decision::Abort(AbortReason::Presumed), Some(transaction(number)));
+        }
+        machine.apply(&[abort, next]).await;
+    }
+    assert_eq!(machine.binding(7).transaction, transaction(3000));
+    reader.join().unwrap();
 }
 
 #[tokio::test]

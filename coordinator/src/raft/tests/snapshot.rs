@@ -127,7 +127,7 @@ async fn a_snapshot_and_the_rest_of_the_log_equal_the_whole_log() {
         assert_eq!(follower.applied(), leader.applied(), "seed {seed}");
         prefixes.extend(contents(&table).iter().map(|(key, _)| key[0]));
         undecided += (0..12)
-            .filter_map(|number| layout::binding(&table, &slot(number, 0)).unwrap())
+            .filter_map(|number| layout::binding(&*follower.table(), &slot(number, 0)).unwrap())
             .filter(|binding| layout::record(&table, binding.transaction).unwrap().is_none())
             .count();
 

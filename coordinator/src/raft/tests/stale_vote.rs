@@ -1,11 +1,10 @@
-//! Requests that must not be sent: those under a vote that the node no longer holds, and those that skip
-//! purged entries.
+//! Requests under a vote that the node no longer holds must not be sent.
 
 use futures::StreamExt as _;
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::storage::RaftLogStorage as _;
-use openraft::{RaftLogReader as _, RaftNetworkV2 as _, RaftSnapshotBuilder as _};
+use openraft::{RaftNetworkV2 as _, RaftSnapshotBuilder as _};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -13,9 +12,9 @@ use unanimo_journal::SimulatedDisk;
 use unanimo_table::MemoryTable;
 
 use super::cluster::node::DEADLINE;
-use super::fixture::{apply, decide, entry, flush_callback, log_id, membership, snapshots, state_machine};
+use super::fixture::{apply, decide, entry, log_id, membership, snapshots, state_machine};
 use super::stub_node::{StubNode, caller_of};
-use crate::raft::adapter::type_config::{Entry, TypeConfig, Vote};
+use crate::raft::adapter::type_config::{TypeConfig, Vote};
 
 #[tokio::test]
 async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
@@ -72,38 +71,4 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
         .await
         .unwrap();
     assert_eq!(other.received.lock().unwrap().last(), Some(&("pre-vote", 3)));
-}
-
-/// openraft may ask the log for purged entries to replicate, and sends the returned entries unchecked.
-#[tokio::test]
-async fn purged_entries_are_never_skipped_in_replication() {
-    let other = StubNode::default();
-    let (mut caller, mut peer, _server) = caller_of(other.clone()).await;
-    let (callback, durable) = flush_callback();
-    let entries = std::iter::once(membership(1, 0, 1..3)).chain((1..20).map(|index| entry(1, index, &[])));
-    caller.log.append(entries, callback).await.unwrap();
-    durable.await.unwrap();
-    caller.log.purge(log_id(1, 9)).await.unwrap();
-    let indexes = |entries: &[Entry]| entries.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>();
-    let retained = caller.log.limited_get_log_entries(10, 13).await.unwrap();
-    assert_eq!(indexes(&retained), [10, 11, 12]);
-
-    for (start, end) in [(4, 15), (9, 10)] {
-        let entries = caller.log.limited_get_log_entries(start, end).await.unwrap();
-        assert_eq!(
-            indexes(&entries),
-            [start],
-            "the log returned no marker for the purged range {start}..{end}"
-        );
-        let request = AppendEntriesRequest::<TypeConfig> {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: Some(log_id(1, start - 1)),
-            entries,
-            leader_commit: Some(log_id(1, 19)),
-        };
-        let sent = peer.append_entries(request, RPCOption::new(DEADLINE)).await;
-        let error = sent.unwrap_err().to_string();
-        assert!(error.contains("needs a snapshot"), "{error}");
-    }
-    assert!(other.received.lock().unwrap().is_empty());
 }

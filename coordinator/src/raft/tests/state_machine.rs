@@ -41,7 +41,16 @@ pub(super) fn random_commands(rng: &mut SeededRng, count: u64) -> Vec<Vec<Comman
     // Only registered participants vote.
     let registrations = (0..6).map(|number| register(number, 1, 1)).collect();
     let rest = (1..count).map(|_| (0..rng.below(4)).map(|_| random_command(rng)).collect());
-    std::iter::once(registrations).chain(rest).collect()
+    let mut entries: Vec<Vec<Command>> = std::iter::once(registrations).chain(rest).collect();
+    // Half of the logs reach the level at which bindings are stored by transaction.
+    if let Some(entry) = entries.get_mut(rng.below(2 * count) as usize) {
+        entry.push(Command::Configure(Setting::Level {
+            level: Level::HIGHEST,
+            identity: ClusterIdentity::from_u128(1),
+            window: Duration::from_secs(1),
+        }));
+    }
+    entries
 }
 
 pub(super) const KINDS: usize = 11;
@@ -164,7 +173,9 @@ async fn batched_entries_yield_the_same_table_as_the_model() {
             apply(&mut machine, [entry]).await.unwrap();
         }
         assert!(contents(&together) == contents(&one_by_one), "seed {seed}");
-        assert_same(&together, &expected, seed);
+        assert_same(&*machine.table(), &expected, seed);
+        let restarted = state_machine(&together, &snapshots(&SimulatedDisk::new()));
+        assert_same(&*restarted.table(), &expected, seed);
     }
 }
 

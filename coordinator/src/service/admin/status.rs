@@ -125,6 +125,7 @@ impl StatusReporter {
             certificate_renewal_due_unix_ms: certificate.map_or(0, |known| unix_ms(known.renewal_due())),
             disk_available_bytes: room.available,
             disk_bytes: room.size,
+            disk_reserve_bytes: room.reserve,
             recent_decisions,
             current_decisions,
             elections: elections.collect(),

@@ -213,7 +213,7 @@ impl From<Status> for Problem {
             ErrorReason::Expired => (StatusCode::GONE, Effect::Unknown),
             ErrorReason::WrongCluster => (StatusCode::PRECONDITION_FAILED, Effect::Unknown),
             ErrorReason::Overloaded => (StatusCode::TOO_MANY_REQUESTS, Effect::None),
-            ErrorReason::Premature => (StatusCode::SERVICE_UNAVAILABLE, Effect::None),
+            ErrorReason::Premature | ErrorReason::DiskLow => (StatusCode::SERVICE_UNAVAILABLE, Effect::None),
             // A leader may have bound the key of an interactive transaction just before it was deposed.
             ErrorReason::NoLeader
             | ErrorReason::OutcomeUnknown

@@ -229,7 +229,7 @@ impl TestCluster {
         cluster.start_all_nodes().await
     }
 
-    async fn start_all_nodes(mut self) -> Self {
+    pub(crate) async fn start_all_nodes(mut self) -> Self {
         unanimo_coordinator::mutants::plant_selected().unwrap();
         for index in 0..self.nodes.len() {
             self.start_node(index);

@@ -2,10 +2,11 @@
 
 use serde_json::json;
 use unanimo_core::{Output, Reason, Vote};
-use unanimo_harness::eventually;
+use unanimo_harness::{SmallDisk, eventually};
 
 use super::{Curl, TRANSACTIONS, prepared, set_vote, single_node, voter};
 use crate::cluster::{TestCluster, new_transaction};
+use crate::disk_space::cluster_on;
 
 #[tokio::test]
 async fn the_same_json_is_the_same_request_at_every_node_and_in_both_versions_of_http() {
@@ -173,4 +174,22 @@ async fn a_key_is_unused_then_undecided_and_only_a_header_changes_after_the_comm
     let unknown = curl.get(&format!("{TRANSACTIONS}/{}", new_transaction())).await;
     unknown.has(json!({"outcome": "undecided"}));
     curl.check_openapi(&[]).await;
+}
+
+#[tokio::test]
+async fn a_low_disk_is_a_problem_without_effect_and_with_a_retry_hint() {
+    let disks = [SmallDisk::of_mib(256)];
+    let cluster = cluster_on(&disks).await;
+    let _wallet = voter(&cluster, "wallet", Vote::Yes).await;
+    disks[0].leave_free(50);
+    let body = br#"{"branches": {"wallet": 1}}"#;
+    let refused = eventually("a refusal", async || {
+        let curl = Curl::new(&cluster.address(0)).key(&new_transaction().to_string());
+        let reply = curl.once("POST", TRANSACTIONS, body).await.ok()?;
+        (reply.json()["reason"] == "DISK_LOW").then_some(reply)
+    });
+    let refused = refused
+        .await
+        .has_problem(503, "DISK_LOW", "the disk of node n1 is low");
+    assert_eq!(refused.has(json!({"effect": "none"})).headers["retry-after"], "1");
 }

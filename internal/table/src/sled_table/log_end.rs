@@ -16,6 +16,10 @@ pub(crate) const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 /// is missed. It is large enough for many small batches, because each check makes sled write its buffers.
 const CHECK_BYTES: usize = SEGMENT_BYTES / 2;
 
+/// A check reads the header of every segment. In a larger file that costs more than the checkpoint that it may
+/// save.
+const MAX_CHECKED_BYTES: u64 = 512 * SEGMENT_BYTES as u64;
+
 /// The overhead of a change in the log, in bytes.
 const CHANGE_BYTES: usize = 64;
 
@@ -62,9 +66,12 @@ impl LogEnd {
         due
     }
 
-    /// Whether the log has reached another segment since the last check. Call sled's `flush` first, because
-    /// the file lacks the data in sled's buffers.
+    /// Whether the log may have reached another segment since the last check. Call sled's `flush` first,
+    /// because the file lacks the data in sled's buffers.
     pub(crate) fn has_moved(&mut self, file: &File) -> io::Result<bool> {
+        if file.metadata()?.len() > MAX_CHECKED_BYTES {
+            return Ok(true);
+        }
         let before = std::mem::replace(&mut self.segment, last_segment(file)?);
         Ok(self.segment != before)
     }
@@ -90,4 +97,19 @@ fn last_segment(file: &File) -> io::Result<u64> {
         }
     }
     Ok(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_file_gets_a_checkpoint_instead_of_a_search() {
+        let file = tempfile::tempfile().unwrap();
+        let mut end = LogEnd::of(&file, 0).unwrap();
+        for (length, has_moved) in [(MAX_CHECKED_BYTES, false), (MAX_CHECKED_BYTES + 1, true)] {
+            file.set_len(length).unwrap();
+            assert_eq!(end.has_moved(&file).unwrap(), has_moved);
+        }
+    }
 }

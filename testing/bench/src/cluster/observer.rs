@@ -82,20 +82,6 @@ impl Observer {
             .await
     }
 
-    /// Waits until this node has applied the log up to this index.
-    pub(crate) async fn wait_until_applied(&self, node: u64, index: u64) -> Result<(), ObserverError> {
-        let started = Instant::now();
-        while started.elapsed() < WAIT_TIMEOUT {
-            let status = self.coordinators.status(node).await;
-            if status.is_some_and(|status| status.applied_index >= index) {
-                return Ok(());
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        let what = "the restarted coordinator catches up";
-        Err(ObserverError::TimedOut { what })
-    }
-
     /// Waits until a process that was restarted serves again.
     pub(crate) async fn wait_until_serving(&self, role: Role) -> Result<(), ObserverError> {
         let started = Instant::now();

@@ -15,6 +15,7 @@ use super::bank::Changes;
 use super::history::Answer;
 use super::hosts::CLUSTER;
 use super::interactive;
+use super::keys::BoundKeys;
 use super::ledger::Ledger;
 use crate::draw::SeededRng;
 use crate::environment::clock::HostClock;
@@ -23,7 +24,7 @@ use crate::notes::Notes;
 use crate::plan::Plan;
 
 /// Timeout of a call after the faults. Elections and inquiries take a few seconds.
-const TIMEOUT_AFTER_HEALING: Duration = Duration::from_secs(40);
+pub(super) const TIMEOUT_AFTER_HEALING: Duration = Duration::from_secs(40);
 
 /// Signals between the run and its initiators.
 #[derive(Clone, Default)]
@@ -60,16 +61,17 @@ impl Initiator {
             options.answer_when = AnswerWhen::Decided;
         }
         let client = Client::new(options, &SimulatedConnector)?;
-        let mut open = BTreeMap::new();
+        let (mut open, mut keys) = (BTreeMap::new(), BoundKeys::default());
         while self.notes.now() < self.plan.fault_phase {
             let think = rng.between(0, self.plan.think.as_millis() as u64);
             tokio::time::sleep(Duration::from_millis(think)).await;
-            self.transact(&client, &mut rng, &mut open).await;
+            self.transact(&client, &mut rng, &mut open, &mut keys).await;
         }
         while !self.signals.healed.load(Ordering::Relaxed) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         self.resolve_unknown(&client, &mut rng, open).await;
+        keys.check(&self, &mut rng).await;
         self.commit_new_transaction(&client, &mut rng).await;
         self.signals.done.fetch_add(1, Ordering::Relaxed);
         Ok(())
@@ -104,6 +106,7 @@ impl Initiator {
         client: &Client,
         rng: &mut SeededRng,
         open: &mut BTreeMap<TransactionId, Branches>,
+        keys: &mut BoundKeys,
     ) {
         let (transaction, branches) = self.generate_transaction(rng);
         if rng.with_probability(20) {
@@ -127,6 +130,7 @@ impl Initiator {
                 self.submit_conflicting(client, transaction, rng).await;
             }
             27..=36 => self.query_outcome(client, transaction, timeout).await,
+            37..=56 if answer == Answer::Committed => keys.bind(self, rng, transaction, &branches).await,
             _ => {}
         }
         // Some applications never retry.

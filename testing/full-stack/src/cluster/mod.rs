@@ -6,6 +6,7 @@ pub(crate) mod history;
 pub(crate) mod hosts;
 pub(crate) mod initiator;
 mod interactive;
+mod keys;
 pub(crate) mod ledger;
 pub(crate) mod machine;
 pub(crate) mod status;

@@ -1,0 +1,103 @@
+//! Refuses new transactions while the disk of a voter is low (R14).
+//!
+//! Every node stores every transaction, so the leader watches the followers' disks as well as its own. It
+//! waits for no majority of low disks: a node whose disk fills up stops, and does not return without an
+//! operator. A node that does not answer counts as having room, so stopping it ends the refusals.
+//!
+//! Each node computes its own reserve. Retries, aborts, adoptions and expiry continue, and live on that reserve.
+
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock, Weak};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::sleep;
+use tonic::transport::Channel;
+
+use crate::driver::DriverError;
+use crate::driver::state::DriverState;
+use crate::process::DiskSpace;
+use crate::raft::NodeId;
+
+/// Short, because the reserve has to hold whatever is admitted meanwhile.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A voter whose disk was low at the leader's last poll.
+#[derive(Default)]
+pub(in crate::driver) struct LowDisk(RwLock<Option<(NodeId, DiskSpace)>>);
+
+impl LowDisk {
+    /// Refuses a new transaction while a disk is low.
+    pub(in crate::driver) fn check(&self) -> Result<(), DriverError> {
+        match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
+            None => Ok(()),
+            Some((node, space)) => Err(DriverError::DiskLow {
+                node,
+                available: space.available,
+                reserve: space.reserve,
+            }),
+        }
+    }
+
+    fn set(&self, low: Option<(NodeId, DiskSpace)>) {
+        let before = std::mem::replace(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner), low);
+        match (before, low) {
+            (None, Some((node, space))) => tracing::warn!(
+                %node,
+                available_bytes = space.available,
+                reserve_bytes = space.reserve,
+                "disk low; refusing new transactions until old ones expire. Enlarge the disk, or run `unanimo set-retention`"
+            ),
+            (Some(_), None) => tracing::info!("no disk is low; accepting new transactions"),
+            (None, None) | (Some(_), Some(_)) => {}
+        }
+    }
+}
+
+/// Polls the disks of the voters while this node leads.
+pub(in crate::driver) async fn watch(weak: &Weak<DriverState>) {
+    let mut channels = BTreeMap::new();
+    loop {
+        let Some(shared) = weak.upgrade() else { return };
+        let own = shared.replica.disk().latest();
+        // Nodes on simulated disks have no sizes to poll.
+        let low = match own.size {
+            0 => None,
+            _ if own.is_low() => Some((shared.replica.status().node, own)),
+            _ => low_follower(&shared, &mut channels).await,
+        };
+        shared.low_disk.set(low);
+        drop(shared);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// `channels` keeps the connections that answer, by address.
+async fn low_follower(
+    shared: &DriverState,
+    channels: &mut BTreeMap<String, Channel>,
+) -> Option<(NodeId, DiskSpace)> {
+    let (status, former) = (shared.replica.status(), std::mem::take(channels));
+    let followers = status
+        .nodes
+        .iter()
+        .filter(|other| other.voter && other.node != status.node);
+    let replies = followers.map(async |follower| {
+        let address = &follower.address;
+        let channel = former.get(address).cloned();
+        let channel = channel.or_else(|| shared.peers.channel(address))?;
+        let reply = shared.peers.status_over(channel.clone()).await?;
+        (reply.node == follower.node.0).then_some((follower, channel, reply))
+    });
+    let mut low = None;
+    for (follower, channel, reply) in join_all(replies).await.into_iter().flatten() {
+        channels.insert(follower.address.clone(), channel);
+        let space = DiskSpace {
+            available: reply.disk_available_bytes,
+            size: reply.disk_bytes,
+            reserve: reply.disk_reserve_bytes,
+        };
+        low = low.or(space.is_low().then_some((follower.node, space)));
+    }
+    low
+}
