@@ -135,6 +135,9 @@ pub enum Promise {
     },
     /// Another process has promised or committed the transaction.
     Elsewhere,
+    /// The work shared an SQL transaction with other branches, which is rolled back. The operation may run
+    /// again.
+    RolledBack,
 }
 
 /// The answer to [`SharedJournal::find`]: the known state of a transaction.

@@ -52,20 +52,12 @@ impl DecisionQueue {
         }
     }
 
-    /// Admits decisions in arrival order. The caller keeps the permit until it has released its connection.
+    /// Admits `count` decisions that share a connection, in arrival order. The caller keeps the permit until it
+    /// has released its connection.
     ///
     /// # Errors
     ///
     /// Timeout: earlier decisions have occupied all connections throughout `within`.
-    pub async fn admit_decision(&self, within: Duration) -> Result<SemaphorePermit<'_>, ResourceError> {
-        self.admit_batch(1, within).await
-    }
-
-    /// Like [`admit_decision`](Self::admit_decision), for `count` decisions that share a connection.
-    ///
-    /// # Errors
-    ///
-    /// As [`admit_decision`](Self::admit_decision).
     pub async fn admit_batch(
         &self,
         count: usize,
@@ -118,7 +110,7 @@ mod tests {
         {
             let (queue, begun) = (DecisionQueue::new(2), Instant::now());
             let mut applying = pin!(join_all((0..decisions).map(|_| async {
-                let _permit = queue.admit_decision(60 * SECOND).await.unwrap();
+                let _permit = queue.admit_batch(1, 60 * SECOND).await.unwrap();
                 sleep(SECOND).await;
             })));
             assert!(futures::poll!(&mut applying).is_pending());
@@ -134,7 +126,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_decision_of_a_batch_counts_towards_the_backlog() {
         let (queue, begun) = (DecisionQueue::new(1), Instant::now());
-        let _blocked = queue.admit_decision(SECOND).await.unwrap();
+        let _blocked = queue.admit_batch(1, SECOND).await.unwrap();
         let reserving = async {
             queue.admit_reservation(begun + 5 * SECOND).await.unwrap();
             begun.elapsed()
@@ -146,8 +138,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn decisions_that_time_out_or_are_cancelled_leave_the_queue() {
         let queue = DecisionQueue::new(1);
-        let _blocked = queue.admit_decision(SECOND).await.unwrap();
-        let backlog = || join_all((0..9).map(|_| queue.admit_decision(SECOND)));
+        let _blocked = queue.admit_batch(1, SECOND).await.unwrap();
+        let backlog = || join_all((0..9).map(|_| queue.admit_batch(1, SECOND)));
         assert!(backlog().await.iter().all(Result::is_err));
         assert!(timeout(SECOND / 2, backlog()).await.is_err());
         queue.admit_reservation(Instant::now()).await.unwrap();

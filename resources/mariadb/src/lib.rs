@@ -69,6 +69,10 @@ pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
 pub use unanimo_core::{HoldId, Output, Reason, Vote};
+#[doc(inline)]
+pub use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError, EscrowRefusal};
+#[doc(inline)]
+pub use unanimo_participant::database::reservations::{BatchEntry, BatchReservation};
 pub use unanimo_sql::mariadb::connection_string::ConnectError;
 pub use unanimo_sql::mariadb::connector::Connector;
 pub use unanimo_sql::mariadb::server_error::ServerError;

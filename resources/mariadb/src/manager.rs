@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use unanimo_participant::ParticipantOptions;
+use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError};
+use unanimo_participant::database::reservations::{BatchReservation, Service};
 use unanimo_sql::mariadb::connection_string::{ConnectError, parse};
+use unanimo_sql::mariadb::sql::Sql;
 use unanimo_sql::mariadb::target::Target;
 use unanimo_sql::pool_size;
 
@@ -13,11 +16,12 @@ use crate::branch::xa::XaBranches;
 use crate::checks::{check, check_xa, with_check_timeout};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
-use crate::reservation::{Reservation, Reservations};
+use crate::reservation::{OneAtATime, Reservation, Reservations, check_tables};
 use crate::xa::Xa;
 
-/// A MariaDB or MySQL server that can keep the promises of a participant. Two methods turn it into the
-/// participant's resource manager.
+/// A MariaDB or MySQL server that can keep the promises of a participant. Its methods turn it into the
+/// participant's resource manager. [`batch_reservation`](Self::batch_reservation) and [`escrow`](Self::escrow) are
+/// faster forms of the first.
 ///
 /// | | [`reservation`](Self::reservation) | [`xa`](Self::xa) |
 /// |---|---|---|
@@ -81,6 +85,27 @@ impl MariaDb {
     /// it after the decision.
     #[must_use]
     pub fn reservation<R: Reservation>(self, service: R) -> Reservations<R> {
+        self.reserving(Service::Single(Box::new(OneAtATime(service))))
+    }
+
+    /// Like [`reservation`](Self::reservation), for a service that takes the waiting operations together.
+    #[must_use]
+    pub fn batch_reservation<R: BatchReservation<Sql>>(self, service: R) -> Reservations<R> {
+        self.reserving(Service::Batched(Box::new(service)))
+    }
+
+    /// The resource manager of a service that debits and credits the balances in one of its tables. It makes
+    /// reservations in batches, with the library's own SQL.
+    ///
+    /// # Errors
+    ///
+    /// The table is unsuitable, or cannot be read.
+    pub async fn escrow(self, escrow: Escrow) -> Result<Reservations<Escrow>, EscrowError> {
+        let table = check_tables(&self.target, escrow).await?;
+        Ok(self.reserving(Service::Escrow(Box::new(table))))
+    }
+
+    fn reserving<R: 'static>(self, service: Service<Sql>) -> Reservations<R> {
         tracing::info!(
             participant = %self.names.participant,
             "participant with reservations; arbitrary SQL and interactive transactions need MariaDb::xa"

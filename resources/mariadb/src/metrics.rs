@@ -4,26 +4,17 @@
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
-use unanimo_participant::{ParticipantId, ResourceError};
+use unanimo_participant::ParticipantId;
 
 const PROMISES: &str = "unanimo_mariadb_promises";
 const OLDEST: &str = "unanimo_mariadb_oldest_promise_seconds";
 const LOST: &str = "unanimo_mariadb_lost_promises";
 const REAPPEARED: &str = "unanimo_mariadb_reappeared_transactions";
 const FAILED_SWEEPS: &str = "unanimo_mariadb_failed_sweeps_total";
-const GROUP_COMMITS: &str = "unanimo_mariadb_group_commits_total";
 const STRAY_COMMITS: &str = "unanimo_mariadb_stray_commits_total";
 
 #[cfg(test)]
-const ALL: [&str; 7] = [
-    STRAY_COMMITS,
-    PROMISES,
-    OLDEST,
-    LOST,
-    REAPPEARED,
-    FAILED_SWEEPS,
-    GROUP_COMMITS,
-];
+const ALL: [&str; 6] = [STRAY_COMMITS, PROMISES, OLDEST, LOST, REAPPEARED, FAILED_SWEEPS];
 
 /// The metrics of one participant.
 pub(crate) struct Metrics {
@@ -55,11 +46,6 @@ impl Metrics {
             REAPPEARED,
             Unit::Count,
             "Ended promises that have reappeared at the server. Alert if nonzero."
-        );
-        describe_counter!(
-            GROUP_COMMITS,
-            Unit::Count,
-            "Batches of confirms, by result. The confirms of a failed batch run again individually."
         );
         describe_counter!(
             FAILED_SWEEPS,
@@ -103,11 +89,6 @@ impl Metrics {
 
 pub(crate) fn count_stray_commit(participant: &ParticipantId) {
     counter!(STRAY_COMMITS, "participant" => participant.to_string()).increment(1);
-}
-
-pub(crate) fn count_group_commit(participant: &ParticipantId, result: &Result<(), ResourceError>) {
-    let result = if result.is_ok() { "committed" } else { "failed" };
-    counter!(GROUP_COMMITS, "participant" => participant.to_string(), "result" => result).increment(1);
 }
 
 #[cfg(test)]

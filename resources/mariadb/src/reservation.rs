@@ -1,48 +1,45 @@
 //! Reservations: a promise is an ordinary commit, whose effect the service confirms or cancels after the
 //! decision.
 
-mod batch_admission;
 mod cancelled_call;
-mod confirm_queue;
 mod decision;
 mod decision_statements;
-mod group_commit;
+mod escrow;
 mod holds;
 mod journal;
+mod reserve;
 mod steps;
 mod store;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mysql_async::Params;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout_at;
 use unanimo_core::{Reason, Vote};
-use unanimo_participant::database::reservations::{self, Request};
+use unanimo_participant::database::reservations::steps::End;
+use unanimo_participant::database::reservations::{
+    self, BatchEntry, BatchReservation, Batches, ReservationStore as _, Service,
+};
 use unanimo_participant::database::stray_commit;
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId,
-    parse_operation, refusal_reason,
+    parse_operation,
 };
 use unanimo_sql::BoxError;
-use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 use unanimo_sql::mariadb::sql::Sql;
 
 use crate::bindings::Bindings;
-use crate::branch::branches::Branch;
 use crate::branch::database::Database;
-use crate::branch::table;
-use crate::connections::failure::{Failure, with_timeout};
-use crate::connections::session::BEGIN;
+use crate::connections::failure::Failure;
 use crate::hold_table;
 use crate::metrics::count_stray_commit;
 use crate::names::{Names, Redo};
-use decision_statements::{DecisionStatements, key};
-use group_commit::GroupCommit;
+use decision_statements::DecisionStatements;
 use journal::ReservationJournal;
 
+pub(crate) use escrow::check_tables;
 pub use holds::Holds;
 
 /// A service that reserves the resources of an operation, such as an item of the stock, and confirms or
@@ -51,8 +48,8 @@ pub use holds::Holds;
 /// Each method runs in a separate SQL transaction, which also records that it has run: a committed method is
 /// never repeated, and an uncommitted one leaves no changes. Use an enum if there are several kinds of
 /// operations. If `reserve` makes a choice, such as a seat, it has to store the choice in a table of the
-/// service, with [`Sql::transaction`] as the key. With [`confirm_linger`](Self::confirm_linger), several
-/// confirms share an SQL transaction, as those of all holds in one order do.
+/// service, with [`Sql::transaction`] as the key. The confirms of all holds in one order share an SQL
+/// transaction. [`BatchReservation`] shares one among the operations of several transactions.
 pub trait Reservation: Send + Sync + 'static {
     /// An operation of a transaction, as initiators send it.
     ///
@@ -116,161 +113,91 @@ pub trait Reservation: Send + Sync + 'static {
         sql: &mut Sql,
         operation: &Self::Operation,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
+}
 
-    /// Enables group commit: a [`confirm`](Self::confirm) lingers this long, and up to 16 confirms share an
-    /// SQL transaction and its forced write. 10 ms is a good start. The default, `None`, gives each confirm
-    /// its own SQL transaction. So does MySQL, on which a batch would have to wait for locks.
-    ///
-    /// Group commit suits a quick `confirm` on rows that are rarely contended, and a service that rarely
-    /// refuses:
-    ///
-    /// - The linger delays the visibility of effects, also to `reserve`, and the answer to an initiator that
-    ///   waits for them.
-    /// - In a batch, `confirm` gets error 1205 instead of waiting for a lock. After any error the batch rolls
-    ///   back, and its confirms run again individually. Batching backs off while batches keep failing.
-    /// - The confirms of a batch share a session: each starts in the participant's database and role, but
-    ///   sees the variables, temporary tables and prepared statements of the earlier ones.
-    /// - A faulty `confirm` affects its whole batch. If it hangs, the batch waits. If it commits, or succeeds
-    ///   after a rollback or a deadlock, all branches of the batch are set aside, and the process stops
-    ///   batching.
-    fn confirm_linger(&self) -> Option<Duration> {
-        None
+/// A [`Reservation`] as a service whose batches have one operation.
+pub(crate) struct OneAtATime<R>(pub(crate) R);
+
+impl<R: Reservation> BatchReservation<Sql> for OneAtATime<R> {
+    type Operation = R::Operation;
+
+    fn read(operation: &[u8]) -> Result<R::Operation, BoxError> {
+        R::read(operation)
+    }
+
+    async fn reserve(
+        &self,
+        sql: &mut Sql,
+        batch: &[BatchEntry<R::Operation>],
+    ) -> Result<Vec<Vote>, BoxError> {
+        Ok(vec![self.0.reserve(sql, &batch[0].operation).await?])
+    }
+
+    async fn confirm(&self, sql: &mut Sql, batch: &[BatchEntry<R::Operation>]) -> Result<(), BoxError> {
+        self.0.confirm(sql, &batch[0].operation).await
+    }
+
+    async fn cancel(&self, sql: &mut Sql, batch: &[BatchEntry<R::Operation>]) -> Result<(), BoxError> {
+        self.0.cancel(sql, &batch[0].operation).await
     }
 }
 
-/// The resource manager of a service with reservations. Clones share its connections.
+/// The resource manager of the service `R`, which makes reservations. Clones share its connections.
 pub struct Reservations<R> {
     database: Arc<Database>,
-    service: Arc<R>,
-    decisions: Arc<Decisions>,
+    shared: Arc<Shared>,
+    service: PhantomData<fn() -> R>,
 }
 
-/// The state that all decisions of a process share.
-struct Decisions {
-    statements: DecisionStatements,
-    group_commit: GroupCommit,
+struct Shared {
+    service: Service<Sql>,
+    batches: Batches,
 }
 
 impl<R> Clone for Reservations<R> {
     fn clone(&self) -> Self {
         Self {
             database: Arc::clone(&self.database),
-            service: Arc::clone(&self.service),
-            decisions: Arc::clone(&self.decisions),
+            shared: Arc::clone(&self.shared),
+            service: PhantomData,
         }
     }
 }
 
-impl<R: Reservation> Reservations<R> {
-    pub(crate) fn new(database: Arc<Database>, service: R) -> Self {
+impl<R: 'static> Reservations<R> {
+    pub(crate) fn new(database: Arc<Database>, service: Service<Sql>) -> Self {
+        let batches = Batches::default();
         Self {
-            service: Arc::new(service),
-            decisions: Arc::new(Decisions {
-                statements: DecisionStatements::new(database.names()),
-                group_commit: GroupCommit::new(database.names()),
-            }),
             database,
+            shared: Arc::new(Shared { service, batches }),
+            service: PhantomData,
         }
     }
 
-    fn journal(&self) -> ReservationJournal {
-        ReservationJournal::new(&self.database)
-    }
-
-    async fn reserve(
-        &self,
-        transaction: TransactionId,
-        bytes: Bytes,
-        request: &Request<R::Operation>,
-    ) -> Result<Preparation, ResourceError> {
-        let database = &self.database;
-        let shares_journal = database.names().shares_journal;
-        if let (Request::Malformed(error), false) = (request, shares_journal) {
-            return Ok(refusal_reason(&**error).into());
-        }
-        let deadline = database.deadline();
-        let begun = match shares_journal {
-            false => database.begin(transaction, BEGIN, deadline).await?,
-            true => self.journal().begin_locked(transaction, deadline).await?,
-        };
-        let Some((session, call)) = begun else {
-            return Ok(database.exhausted());
-        };
-        let rollback = database.rollback_statements(transaction);
-        let mut own = self.steps(&session, transaction);
-        let reserving = reservations::steps::reserve(&mut own, transaction, request);
-        let voted = timeout_at(deadline, reserving).await;
-        let refused = match voted.map_err(|_| database.operation_timed_out())? {
-            // The SQL transaction stays open, because the record of the promise and the reservation are
-            // committed together.
-            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) if shares_journal => {
-                call.finish(Some(Branch::Held(session, bytes)));
-                let redo = Redo::Reserved.to_bytes();
-                return Ok(Preparation::yes(redo, yes.result().cloned()));
-            }
-            Ok(yes @ (Vote::Yes | Vote::YesWith(_))) => {
-                let reservation = table::reservation(database.names(), transaction, &bytes);
-                match with_timeout(session.commit(table::RESERVE, reservation)).await? {
-                    Ok(()) => {
-                        call.finish(Some(Branch::Promised(None)));
-                        session.end();
-                        let redo = Redo::Reserved.to_bytes();
-                        return Ok(Preparation::yes(redo, yes.result().cloned()));
-                    }
-                    Err(failure) => failure,
-                }
-            }
-            // Releases the guard savepoint, which fails if the operation has committed its changes itself.
-            Ok(Vote::ReadOnly) if shares_journal => match with_timeout(session.run(RELEASE_GUARD)).await? {
-                Ok(()) => {
-                    let (journal, vote) = (self.journal(), Preparation::ReadOnly);
-                    return journal.end_unpromised(vote, session, call, transaction).await;
-                }
-                Err(failure) => failure,
-            },
-            Ok(Vote::ReadOnly) => {
-                match with_timeout(session.run(&format!("{RELEASE_GUARD}; {rollback}"))).await? {
-                    Ok(()) => {
-                        call.finish(None);
-                        session.end();
-                        return Ok(Preparation::ReadOnly);
-                    }
-                    Err(failure) => failure,
-                }
-            }
-            Ok(Vote::No { reason }) => reason.into(),
-            Err(failure) => failure,
-        };
-        let refused = refuse_if_ended(database.names(), transaction, refused);
-        match shares_journal {
-            false => database.refuse(refused, session, call, &rollback).await,
-            true => {
-                let reason = refused.into_reason()?;
-                self.journal()
-                    .end_unpromised(reason.into(), session, call, transaction)
-                    .await
-            }
-        }
+    fn journal(&self) -> ReservationJournal<R> {
+        ReservationJournal::new(self)
     }
 }
 
 /// Refuses a `reserve` that has ended its SQL transaction, and tells the operator. No `cancel` follows, so its
 /// committed changes stay.
-fn refuse_if_ended(names: &Names, transaction: TransactionId, failure: Failure) -> Failure {
+fn refuse_if_ended(names: &Names, batch: &[TransactionId], failure: Failure) -> Failure {
     let Failure::Ended = failure else {
         return failure;
     };
     count_stray_commit(&names.participant);
-    tracing::error!(
-        participant = %names.participant,
-        %transaction,
-        "a reserve ended its SQL transaction, and is refused: undo the changes that it has committed, and remove its COMMIT, \
-         START TRANSACTION or DDL"
-    );
+    for transaction in batch {
+        tracing::error!(
+            participant = %names.participant,
+            %transaction,
+            "a reserve ended its SQL transaction, and is refused: undo the changes that it has committed, and remove its COMMIT, \
+             START TRANSACTION or DDL"
+        );
+    }
     stray_commit().into()
 }
 
-impl<R: Reservation> ResourceManager for Reservations<R> {
+impl<R: 'static> ResourceManager for Reservations<R> {
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -294,9 +221,8 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
-        let is_confirmed = self.confirm(transaction).await?;
+        let is_confirmed = reservations::decide(self, transaction, End::Confirm).await?;
         self.database.branches().remove(transaction);
-        self.decisions.group_commit.forget(transaction);
         if !is_confirmed {
             let missing = "the server has no reservation for the transaction";
             return Err(ResourceError::promise_lost(missing));
@@ -305,25 +231,13 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        if self.database.names().shares_journal {
-            return match redo.is_some_and(|redo| redo.is_empty()) {
-                true => self.cancel(transaction).await,
-                false => self.journal().release(transaction).await,
-            };
+        if self.database.names().shares_journal && redo.is_some_and(|redo| redo.is_empty()) {
+            return reservations::decide(self, transaction, End::Cancel)
+                .await
+                .map(drop);
         }
-        let branches = self.database.branches();
-        // A branch without an entry in memory has neither locks nor changes at the server, so most aborts
-        // need no round trip.
-        if !branches.is_known(transaction) {
-            return Ok(());
-        }
-        if let Some(connection) = branches.interrupted(transaction) {
-            self.database.end_connection(connection).await?;
-        }
-        branches.expect_rollback(transaction);
-        self.cancel(transaction).await?;
-        branches.remove(transaction);
-        Ok(())
+        reservations::withdraw(self, transaction).await;
+        self.release(transaction).await
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
@@ -359,9 +273,10 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
         let names = self.database.names();
+        let statements = DecisionStatements::new(names, &[transaction]);
         let end = match settlement {
-            Settlement::Commit => &self.decisions.statements.confirm,
-            Settlement::Abort => &self.decisions.statements.cancel,
+            Settlement::Commit => &statements.confirm,
+            Settlement::Abort => &statements.cancel,
         };
         // Both checks are needed: a lost reservation has no stored operation that names its holds, and a
         // reservation of another run may have holds although this run has not enabled them.
@@ -370,7 +285,7 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             self.database.change(&settle, Params::Empty).await?;
         }
         self.database.branches().expect_rollback(transaction);
-        if self.database.change(end, key(transaction)).await? == 0 {
+        if self.database.change(end, Params::Empty).await? == 0 {
             // The commit of an earlier attempt may not be durable yet.
             match names.shares_journal {
                 true => _ = self.journal().sync().await?,
@@ -378,7 +293,6 @@ impl<R: Reservation> ResourceManager for Reservations<R> {
             }
         }
         self.database.branches().remove(transaction);
-        self.decisions.group_commit.forget(transaction);
         Ok(())
     }
 

@@ -29,7 +29,10 @@ mod version;
 
 pub use driver::Sqlx;
 pub use sqlx::PgConnection;
-pub use unanimo_postgres::{self, BoxError, ConnectError, PostgresOptions, Reason, Reservation, Vote};
+pub use unanimo_postgres::{
+    self, BatchEntry, BatchReservation, BoxError, ConnectError, Escrow, EscrowRefusal, PostgresOptions,
+    Reason, Reservation, Vote,
+};
 
 /// The resource manager of a service that uses sqlx.
 pub type Postgres = unanimo_postgres::PostgresManager<Sqlx>;

@@ -41,12 +41,9 @@ fn expiry_after(time: Duration) -> String {
     format!("clock_timestamp() + {microseconds} * interval '1 microsecond'")
 }
 
-/// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction. Disables the
-/// statement timeout, because it must not interrupt a commit that waits for a synchronous standby.
+/// Precedes the commit of a hold. Fails if the service's method has ended the SQL transaction.
 pub(crate) fn before_commit() -> String {
-    format!(
-        "set local statement_timeout = 0; insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null"
-    )
+    format!("insert into {TABLE} (participant) select null where {OPEN_TRANSACTION_ID} is null")
 }
 
 pub(crate) fn delete(names: &Names, hold: &HoldId) -> String {

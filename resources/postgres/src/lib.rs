@@ -23,7 +23,8 @@
 //! server settings and the limits.
 //!
 //! For highly contended rows, or a server that does not support prepared transactions, implement
-//! [`Reservation`] instead. This crate runs the service's SQL through `tokio-postgres`;
+//! [`Reservation`] or [`BatchReservation`] instead, or use [`Escrow`].
+//! This crate runs the service's SQL through `tokio-postgres`;
 //! `unanimo-postgres-sqlx` does the same for sqlx.
 //!
 //! # Guarantees
@@ -64,6 +65,10 @@ pub use tokio_postgres;
 pub use unanimo_core::{HoldId, Output, Reason, Vote};
 #[doc(inline)]
 pub use unanimo_participant::database::queries::Queries;
+#[doc(inline)]
+pub use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError, EscrowRefusal};
+#[doc(inline)]
+pub use unanimo_participant::database::reservations::{BatchEntry, BatchReservation};
 pub use unanimo_sql::postgres::connection_string::{Roots, Trust, UrlError, urls};
 pub use unanimo_sql::postgres::connector::ConnectError;
 pub use unanimo_sql::postgres::driver::{Cause, Driver, PendingReply};

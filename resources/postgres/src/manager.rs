@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use unanimo_core::{Reason, Vote};
 use unanimo_participant::database::queries::{self, BoxedQueries, Queries, Run, VoteResult};
+use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError};
+use unanimo_participant::database::reservations::{BatchReservation, Service};
 use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -30,7 +32,7 @@ use crate::limits::ProcessDemand;
 use crate::names::{Incarnation, Names};
 use crate::options::PostgresOptions;
 use crate::promise::PromiseKind;
-use crate::reservation::{Reservation, Reservations};
+use crate::reservation::{OneAtATime, Reservation, Reservations, check_tables};
 use crate::server::Server;
 
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
@@ -183,7 +185,25 @@ impl<D: Driver> PostgresManager<D> {
     /// it after the decision. It does not use prepared transactions.
     #[must_use]
     pub fn reservation<R: Reservation<D::Connection>>(self, service: R) -> Reservations<R, D> {
-        Reservations::new(self.database, service)
+        Reservations::new(self.database, Service::Single(Box::new(OneAtATime(service))))
+    }
+
+    /// Like [`reservation`](Self::reservation), for a service that takes the waiting operations together.
+    #[must_use]
+    pub fn batch_reservation<R: BatchReservation<D::Connection>>(self, service: R) -> Reservations<R, D> {
+        Reservations::new(self.database, Service::Batched(Box::new(service)))
+    }
+
+    /// The resource manager of a service that debits and credits the balances in one of its tables. It makes
+    /// reservations in batches, with the library's own SQL.
+    ///
+    /// # Errors
+    ///
+    /// The table is unsuitable, or cannot be read.
+    pub async fn escrow(self, escrow: Escrow) -> Result<Reservations<Escrow, D>, EscrowError> {
+        let table = check_tables(self.database.server(), escrow).await?;
+        self.database.sessions().use_read_committed();
+        Ok(Reservations::new(self.database, Service::Escrow(Box::new(table))))
     }
 
     /// Runs the queries of a method that is called within an interactive transaction, and returns their

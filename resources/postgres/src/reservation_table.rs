@@ -11,11 +11,9 @@ use unanimo_participant::{ResourceError, Settlement, TransactionId};
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::quoting::literal;
 
-use crate::branch::settings::Scope;
-use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, OPEN_TRANSACTION_ID, array, delete_by_key};
+use crate::marks::{FORCE_SYNCHRONOUS_COMMIT, array, delete_by_key};
 use crate::names::Names;
 use crate::promise::age_seconds;
-use crate::row_key::use_index;
 use crate::server::{OpenPromise, Server};
 
 pub(crate) const TABLE: &str = "unanimo_reservations";
@@ -27,44 +25,6 @@ pub(crate) const IS_READABLE: &str =
 /// Commits durably.
 fn commit() -> String {
     format!("select {FORCE_SYNCHRONOUS_COMMIT}; commit")
-}
-
-/// Adds a reservation. Disables the statement timeout, because it must not interrupt a commit that waits for
-/// a synchronous standby.
-pub(crate) fn insert(names: &Names, operation: &[u8]) -> String {
-    let (participant, run, operation) = (literal(&names.owner()), names.incarnation, hex::encode(operation));
-    format!(
-        "set local statement_timeout = 0; \
-         insert into {TABLE} values ({participant}, {OPEN_TRANSACTION_ID}, '{run}', now(), null, decode('{operation}', 'hex'))"
-    )
-}
-
-/// Updates the row of the open SQL transaction's branch. Fails if the service has ended that transaction.
-///
-/// An upsert finds the row without a predicate lock. At the serializable level an `update` would lock the
-/// index page that all recent ids share, and unrelated transactions would abort each other. A missing row is
-/// inserted with an empty `reserved_by`, and the caller has to roll it back.
-fn update_own_row(names: &Names, assignment: &str) -> String {
-    format!(
-        "insert into {TABLE} as stored values ({}, {OPEN_TRANSACTION_ID}, '', now(), null, '') \
-         on conflict (participant, transaction) do update set {assignment}",
-        literal(&names.owner())
-    )
-}
-
-/// Adds the hash of the request, after [`insert`].
-pub(crate) fn promise(names: &Names, request: RequestHash) -> String {
-    update_own_row(names, &format!("request = '{}'", hex::encode(request.as_bytes())))
-}
-
-/// Locks the row. Reads whether the decision was applied, the operation, and the server's id of this SQL
-/// transaction. Waits for an uncommitted reservation. If it returns no row, the caller must roll back.
-pub(crate) fn lock(names: &Names) -> String {
-    format!(
-        "with locked as ({} returning reserved_by, operation) \
-         select operation is null, encode(operation, 'hex'), pg_current_xact_id() from locked where reserved_by <> ''",
-        update_own_row(names, "reserved = stored.reserved")
-    )
 }
 
 /// Reads the operation of a reservation.
@@ -104,31 +64,12 @@ pub(crate) fn end_settled(
     format!("begin; {end}; {}", commit())
 }
 
-/// Deletes the reservation with its record in the shared journal. After that another process may promise the
-/// transaction again.
-pub(crate) fn cancel(names: &Names, transaction: TransactionId, shares_journal: bool) -> String {
-    let record = delete_record(&row_condition(names, transaction), shares_journal);
-    // The mark is a guard against a service that has ended the SQL transaction. It also locates the row: a
-    // scan would take predicate locks.
-    format!(
-        "{}; {} returning set_config('unanimo.row', ctid::text, true); \
-         delete from {TABLE} where ctid = current_setting('unanimo.row')::tid{record}",
-        use_index(Scope::Transaction),
-        leave_mark(names)
-    )
-}
-
 /// A further statement that deletes the record of a promise, if the journal is shared.
 fn delete_record(condition: &str, shares_journal: bool) -> String {
     match shares_journal {
         true => format!("; delete from unanimo_promises where {condition}"),
         false => String::new(),
     }
-}
-
-/// Turns the reservation into a mark, after [`lock`].
-pub(crate) fn leave_mark(names: &Names) -> String {
-    update_own_row(names, "operation = null")
 }
 
 /// Returns a row if the reservation waits for its decision, and writes the reservation again. The first

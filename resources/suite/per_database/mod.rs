@@ -2,6 +2,7 @@
 //! so the adapters for sqlx leave them out.
 
 pub(crate) mod answers;
+mod batch_rules;
 pub(crate) mod binding_rules;
 pub(crate) mod metrics;
 pub(crate) mod promise_rules;

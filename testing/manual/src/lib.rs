@@ -13,6 +13,10 @@ mod readme {}
 mod guides_consumers {}
 
 #[cfg(doctest)]
+#[doc = include_str!("../../../docs/guides/escrow.md")]
+mod guides_escrow {}
+
+#[cfg(doctest)]
 #[doc = include_str!("../../../docs/guides/http-keys.md")]
 mod guides_http_keys {}
 

@@ -10,16 +10,30 @@
 //! here combine such transactions: after a refusal they release expired holds, and try again. An adapter
 //! supplies its database's SQL through [`Steps`], and begins and ends the SQL transactions in its
 //! [`ReservationStore`].
+//!
+//! Each SQL transaction serves a *batch* of branches. A service that takes one operation at a time has
+//! batches of one, and so have holds, and branches whose larger batch has failed.
 
+mod deciding;
+pub mod escrow;
+mod promising;
+mod queue;
+mod reserving;
+mod service;
 pub mod steps;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use unanimo_core::table::Witness;
 use unanimo_core::{Hold, HoldId, Reason, Vote, holds_of};
 
 use super::{BoxError, HoldExpiry, HoldSearch};
 use crate::{Bytes, Preparation, ResourceError, TransactionId, refusal_reason};
+pub use deciding::{Decided, decide};
+pub use promising::{NewPromise, OneShot, promise, withdraw};
+pub use service::{BatchEntry, BatchReservation, Member, Methods, Service};
+use steps::End;
 pub use steps::Steps;
 
 /// How long a customer's call waits for a connection.
@@ -28,33 +42,59 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A service with reservations, on its database. Each `try_…` method is one SQL transaction around a function
 /// of [`steps`].
 pub trait ReservationStore: Clone + Send + Sync + 'static {
-    /// The service's operation.
-    type Operation: Send + Sync;
+    /// The connection that the service's methods get.
+    type Connection;
 
-    /// Parses the service's operation.
-    ///
-    /// # Errors
-    ///
-    /// This version of the service cannot read it.
-    fn read(operation: &[u8]) -> Result<Self::Operation, BoxError>;
+    /// The redo of a reservation.
+    fn redo() -> Bytes;
+
+    /// The service's methods, or its escrow.
+    fn service(&self) -> &Service<Self::Connection>;
+
+    /// The batches of this process.
+    fn batches(&self) -> &Batches;
+
+    /// Whether the participant has no data folder.
+    fn shares_journal(&self) -> bool;
 
     /// The expiry of this process's holds.
     fn hold_expiry(&self) -> &HoldExpiry;
 
-    /// Runs [`steps::reserve`], and stores the reservation after a Yes.
+    /// Runs [`steps::reserve`], and returns a vote for each member. Rolls back unless the votes [may
+    /// commit](Service::may_commit). Otherwise commits the reservations of the members with a Yes, or with a
+    /// shared journal keeps the SQL transaction open, as the work of the first of them.
     fn try_reserve(
         &self,
+        batch: &[Member],
+        request: &Request,
+    ) -> impl Future<Output = Result<Result<Vec<Vote>, Setback>, ResourceError>> + Send;
+
+    /// Returns a No or ReadOnly, unless another process may have promised the transaction.
+    fn check_refusal(
+        &self,
         transaction: TransactionId,
-        bytes: &Bytes,
-        request: &Request<Self::Operation>,
+        refusal: Preparation,
     ) -> impl Future<Output = Result<Preparation, ResourceError>> + Send;
 
-    /// Runs [`steps::take_hold`].
-    fn try_hold(
+    /// Records the promises, and commits the open SQL transaction of the first one. Returns their positions.
+    fn try_promise(
         &self,
-        hold: &NewHold<'_>,
-        operation: &Self::Operation,
-    ) -> impl Future<Output = Result<Vote, ResourceError>> + Send;
+        batch: &[NewPromise],
+    ) -> impl Future<Output = Result<Result<Vec<Witness>, Setback>, ResourceError>> + Send;
+
+    /// Undoes what [`try_reserve`](Self::try_reserve) has left of a branch that the participant has not
+    /// promised.
+    fn release(&self, transaction: TransactionId) -> impl Future<Output = Result<(), ResourceError>> + Send;
+
+    /// Locks the reservations in this order, and runs [`steps::apply`].
+    fn try_decide(
+        &self,
+        batch: &[TransactionId],
+        end: End,
+    ) -> impl Future<Output = Result<Decided, ResourceError>> + Send;
+
+    /// Runs [`steps::take_hold`].
+    fn try_hold(&self, hold: &NewHold<'_>) -> impl Future<Output = Result<Vote, ResourceError>> + Send;
 
     /// Runs [`steps::release_hold`].
     fn try_release(
@@ -67,10 +107,34 @@ pub trait ReservationStore: Clone + Send + Sync + 'static {
     fn list_overdue(&self, limit: usize) -> impl Future<Output = Result<Vec<HoldId>, ResourceError>> + Send;
 }
 
+/// The calls of one process that wait for a batch, or are part of one.
+#[derive(Default)]
+pub struct Batches {
+    reserves: queue::BatchQueue<Member, reserving::Reply>,
+    open: promising::OpenBatches,
+    decisions: deciding::Decisions,
+}
+
+/// Why a batch has neither votes nor promises. Its SQL transaction has ended.
+pub enum Setback {
+    /// It is rolled back. In a batch of one, this is the reason for the No.
+    RolledBack(Reason),
+    /// The service has ended the SQL transaction, and may have committed changes.
+    Ended(Reason),
+    /// Another process works on a member, or has promised it.
+    Elsewhere,
+}
+
+/// How long a service's method may take for a batch of this size, out of the time that is `left`. If a member
+/// hangs, the others need the rest to run alone.
+pub fn method_timeout(size: usize, left: Duration) -> Duration {
+    if size > 1 { left / 4 } else { left }
+}
+
 /// What an operation asks for.
-pub enum Request<O> {
+pub enum Request {
     /// A new reservation.
-    Operation(O),
+    Operation,
     /// Takes over holds of a customer.
     Holds(BTreeSet<HoldId>),
     /// It cannot be parsed. With a shared journal its No still needs the branch's lock, because a later
@@ -78,11 +142,11 @@ pub enum Request<O> {
     Malformed(BoxError),
 }
 
-impl<O> Request<O> {
-    fn parse<S: ReservationStore<Operation = O>>(bytes: &[u8]) -> Self {
+impl Request {
+    fn parse<C>(service: &Service<C>, bytes: &[u8]) -> Self {
         let parsed = match holds_of(bytes) {
             Some(holds) => holds.map(Self::Holds).map_err(BoxError::from),
-            None => S::read(bytes).map(Self::Operation),
+            None => service.check(bytes).map(|()| Self::Operation),
         };
         parsed.unwrap_or_else(Self::Malformed)
     }
@@ -126,16 +190,26 @@ pub async fn prepare<S: ReservationStore>(
     transaction: TransactionId,
     bytes: Bytes,
 ) -> Result<Preparation, ResourceError> {
-    let request = Request::parse::<S>(&bytes);
-    let vote = store.try_reserve(transaction, &bytes, &request).await?;
+    let request = Request::parse(store.service(), &bytes);
+    if let (Request::Malformed(error), false) = (&request, store.shares_journal()) {
+        return Ok(refusal_reason(&**error).into());
+    }
+    let one_shot = OneShot::current();
+    let may_share = one_shot.map_or(!store.shares_journal(), |one_shot| one_shot.may_share);
+    let member = Member {
+        transaction,
+        operation: bytes,
+        request: one_shot.map(|one_shot| one_shot.request),
+    };
+    let vote = reserving::reserve(store, &member, &request, may_share).await?;
     // Expired holds can be the reason only if the operation needs new resources.
-    let (Preparation::NoWith(reason), Request::Operation(_)) = (&vote, &request) else {
+    let (Preparation::NoWith(reason), Request::Operation) = (&vote, &request) else {
         return Ok(vote);
     };
     let Some(search) = make_room(store, reason).await else {
         return Ok(vote);
     };
-    Ok(match store.try_reserve(transaction, &bytes, &request).await? {
+    Ok(match reserving::reserve(store, &member, &request, false).await? {
         Preparation::NoWith(reason) => search.refusal(reason).into(),
         reserved => reserved,
     })
@@ -152,35 +226,30 @@ pub async fn hold<S: ReservationStore>(
     bytes: Bytes,
     time: Duration,
 ) -> Result<Vote, ResourceError> {
-    let operation = match S::read(&bytes) {
-        Ok(operation) => operation,
-        Err(error) => return Ok(refusal_reason(&*error).into()),
-    };
+    if let Err(error) = store.service().check(&bytes) {
+        return Ok(refusal_reason(&*error).into());
+    }
     let hold = NewHold {
         id,
         operation: &bytes,
         time,
     };
-    let vote = admit_and_hold(store, &hold, &operation).await?;
+    let vote = admit_and_hold(store, &hold).await?;
     let Vote::No { reason } = &vote else {
         return Ok(vote);
     };
     let Some(search) = make_room(store, reason).await else {
         return Ok(vote);
     };
-    Ok(match admit_and_hold(store, &hold, &operation).await? {
+    Ok(match admit_and_hold(store, &hold).await? {
         Vote::No { reason } => search.refusal(reason).into(),
         held => held,
     })
 }
 
-async fn admit_and_hold<S: ReservationStore>(
-    store: &S,
-    hold: &NewHold<'_>,
-    operation: &S::Operation,
-) -> Result<Vote, ResourceError> {
+async fn admit_and_hold<S: ReservationStore>(store: &S, hold: &NewHold<'_>) -> Result<Vote, ResourceError> {
     let _permit = store.hold_expiry().admit_customer(ADMISSION_TIMEOUT).await?;
-    store.try_hold(hold, operation).await
+    store.try_hold(hold).await
 }
 
 /// Releases a hold at the service's request. False if a transaction has promised it.

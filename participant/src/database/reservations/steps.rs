@@ -3,23 +3,29 @@
 //! Every function locks the row of a hold before the service's method locks its own rows, so that two of them
 //! cannot deadlock. After an error or a No the caller has to roll back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
-use unanimo_core::{Hold, HoldId, Output, Vote};
+use unanimo_core::{Hold, HoldId, Vote};
 
-use super::{NewHold, ReleaseCause, Request, ReservationStore};
+use super::{Member, NewHold, ReleaseCause, Request, Service};
 use crate::{TransactionId, refusal_reason};
 
 /// An open SQL transaction, in which the service's methods and the database's own statements run.
-pub trait Steps<O>: Send {
+pub trait Steps: Send {
     /// Why a step has failed.
     type Failure: From<StoredFault> + Send;
 
+    /// The connection that the service's methods get.
+    type Connection;
+
+    /// The service's methods, or its escrow.
+    fn service(&self) -> &Service<Self::Connection>;
+
     /// Runs the service's `reserve`.
-    fn reserve(&mut self, operation: &O) -> impl Future<Output = Result<Vote, Self::Failure>> + Send;
+    fn reserve(&mut self, batch: &[Member]) -> impl Future<Output = Result<Vec<Vote>, Self::Failure>> + Send;
 
     /// Runs the service's `confirm` or `cancel`.
-    fn end(&mut self, end: End, operation: &O) -> impl Future<Output = Result<(), Self::Failure>> + Send;
+    fn end(&mut self, end: End, batch: &[Member]) -> impl Future<Output = Result<(), Self::Failure>> + Send;
 
     /// Follows a method of the service if another one will run, possibly for another tenant.
     fn separate_methods(&mut self) -> impl Future<Output = Result<(), Self::Failure>> + Send;
@@ -105,7 +111,7 @@ pub enum Release {
 
 /// A stored row that prevents a decision or a release.
 pub enum StoredFault {
-    /// Its operation cannot be parsed. A retry may succeed, in a later version of the service.
+    /// Its operation cannot be parsed, or does not suit the data. A retry may succeed, after a repair.
     Unreadable(String),
     /// A promised hold was removed by hand.
     Lost(String),
@@ -117,45 +123,65 @@ fn unreadable(error: impl std::fmt::Display) -> StoredFault {
     ))
 }
 
-/// Runs the service's `reserve`, or takes over the holds that the request names.
+/// Runs the service's `reserve`, or takes over the holds that the request of the only member names.
 ///
 /// # Errors
 ///
 /// A step has failed.
-pub async fn reserve<O: Sync, T: Steps<O>>(
+pub async fn reserve<T: Steps>(
     steps: &mut T,
-    transaction: TransactionId,
-    request: &Request<O>,
-) -> Result<Vote, T::Failure> {
+    batch: &[Member],
+    request: &Request,
+) -> Result<Vec<Vote>, T::Failure> {
     let holds = match request {
-        Request::Operation(operation) => return steps.reserve(operation).await,
-        Request::Malformed(error) => return Ok(refusal_reason(&**error).into()),
+        Request::Operation => return steps.reserve(batch).await,
+        Request::Malformed(error) => return Ok(vec![refusal_reason(&**error).into()]),
         Request::Holds(holds) => holds,
     };
+    let transaction = batch[0].transaction;
     for hold in holds {
         let found = steps.lock_hold(hold).await?;
         let vote = hold.vote(found.map(|found| found.state), transaction);
         if !vote.is_yes() {
-            return Ok(vote);
+            return Ok(vec![vote]);
         }
         steps.change_holds(HoldChange::Promise(hold, transaction)).await?;
     }
-    Ok(Vote::Yes)
+    Ok(vec![Vote::Yes])
 }
 
-/// Applies a decision to the stored operation of a locked reservation.
+/// The transactions that cannot stay in a batch of decisions: all but the `undecided` ones with a plain
+/// operation. None if the batch can be applied, as a batch of one always can.
+pub fn find_misfits<C>(
+    service: &Service<C>,
+    batch: &[TransactionId],
+    undecided: &[Member],
+) -> Option<HashSet<TransactionId>> {
+    if batch.len() == 1 {
+        return None;
+    }
+    let mut misfits: HashSet<TransactionId> = batch.iter().copied().collect();
+    for member in undecided {
+        if let Request::Operation = Request::parse(service, &member.operation) {
+            misfits.remove(&member.transaction);
+        }
+    }
+    (!misfits.is_empty()).then_some(misfits)
+}
+
+/// Applies a decision to the stored operations of locked reservations, which have no
+/// [misfits](find_misfits).
 ///
 /// # Errors
 ///
 /// A step has failed, or there is a [`StoredFault`].
-pub async fn apply<S: ReservationStore, T: Steps<S::Operation>>(
-    steps: &mut T,
-    transaction: TransactionId,
-    end: End,
-    operation: &[u8],
-) -> Result<(), T::Failure> {
-    let holds = match Request::parse::<S>(operation) {
-        Request::Operation(operation) => return steps.end(end, &operation).await,
+pub async fn apply<T: Steps>(steps: &mut T, end: End, batch: &[Member]) -> Result<(), T::Failure> {
+    let [only] = batch else {
+        return steps.end(end, batch).await;
+    };
+    let transaction = only.transaction;
+    let holds = match Request::parse(steps.service(), &only.operation) {
+        Request::Operation => return steps.end(end, batch).await,
         Request::Malformed(error) => return Err(unreadable(error).into()),
         Request::Holds(holds) => holds,
     };
@@ -172,7 +198,8 @@ pub async fn apply<S: ReservationStore, T: Steps<S::Operation>>(
         let Some(found) = found.filter(|found| found.state.promised_by == Some(transaction)) else {
             return Err(StoredFault::Lost(format!("unanimo_holds lacks the hold {hold}")).into());
         };
-        end_hold::<S, T>(steps, hold, &found, End::Confirm).await?;
+        let member = Member::new(transaction, found.operation);
+        end_hold(steps, hold, member, End::Confirm).await?;
     }
     Ok(())
 }
@@ -182,24 +209,17 @@ pub async fn apply<S: ReservationStore, T: Steps<S::Operation>>(
 /// # Errors
 ///
 /// A step has failed.
-pub async fn take_hold<O: Sync, T: Steps<O>>(
-    steps: &mut T,
-    hold: &NewHold<'_>,
-    operation: &O,
-) -> Result<Vote, T::Failure> {
+pub async fn take_hold<T: Steps>(steps: &mut T, hold: &NewHold<'_>) -> Result<Vote, T::Failure> {
     let (claim, id) = (steps.claim_hold(hold).await?, hold.id);
     let vote = match claim {
-        Claim::New => steps.reserve(operation).await?,
+        Claim::New => {
+            let member = Member::new(id.placeholder_transaction(), hold.operation.to_vec());
+            steps.reserve(&[member]).await?.remove(0)
+        }
         Claim::Renewed => Vote::Yes,
         Claim::OtherOperation => Vote::no(format!("the hold {id} is for another operation")),
         Claim::Vanished => Vote::busy(format!("the hold {id} has just ended")),
     };
-    if let Some(Err(too_large)) = vote
-        .result()
-        .map(|result| Output::check_size(result.as_bytes().len()))
-    {
-        return Ok(too_large.into());
-    }
     if vote.is_yes() {
         steps.commit_hold(hold, claim).await?;
     }
@@ -211,7 +231,7 @@ pub async fn take_hold<O: Sync, T: Steps<O>>(
 /// # Errors
 ///
 /// A step has failed, or there is a [`StoredFault`].
-pub async fn release_hold<S: ReservationStore, T: Steps<S::Operation>>(
+pub async fn release_hold<T: Steps>(
     steps: &mut T,
     hold: &HoldId,
     cause: ReleaseCause,
@@ -221,7 +241,8 @@ pub async fn release_hold<S: ReservationStore, T: Steps<S::Operation>>(
         None => Release::Absent(cause),
         Some(found) if !cause.may_end(found.state) => Release::Kept,
         Some(found) => {
-            end_hold::<S, T>(steps, hold, &found, End::Cancel).await?;
+            let member = Member::new(hold.placeholder_transaction(), found.operation);
+            end_hold(steps, hold, member, End::Cancel).await?;
             Release::Cancelled
         }
     };
@@ -231,13 +252,13 @@ pub async fn release_hold<S: ReservationStore, T: Steps<S::Operation>>(
 
 /// Deletes the row before the service's method runs, so that the hold does not end twice if the method itself
 /// commits.
-async fn end_hold<S: ReservationStore, T: Steps<S::Operation>>(
+async fn end_hold<T: Steps>(
     steps: &mut T,
     hold: &HoldId,
-    found: &StoredHold,
+    member: Member,
     end: End,
 ) -> Result<(), T::Failure> {
-    let operation = S::read(&found.operation).map_err(unreadable)?;
+    steps.service().check(&member.operation).map_err(unreadable)?;
     steps.change_holds(HoldChange::Delete(hold)).await?;
-    steps.end(end, &operation).await
+    steps.end(end, &[member]).await
 }

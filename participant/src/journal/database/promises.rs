@@ -15,6 +15,7 @@ use unanimo_proto::storage::{decode_shared_promise, encode_shared_promise};
 
 use super::{DatabaseJournal, SharedJournalClient};
 use crate::ResourceError;
+use crate::database::reservations::OneShot;
 use crate::peers::PeerAnswer;
 use crate::resource_error::OtherHolder;
 use crate::resource_manager::PrepareAttempt;
@@ -33,6 +34,13 @@ pub(crate) const MAX_POLL_BACKOFF: Duration = Duration::from_millis(500);
 /// Interval of the lookups that detect the death of a holder while a message is forwarded to it.
 const HOLDER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The result of this process's attempt to promise.
+enum PromiseAttempt {
+    Final(Resolution),
+    /// The work was rolled back with its batch. This is the vote, unless the operation runs again.
+    RolledBack(Resolution),
+}
+
 impl DatabaseJournal {
     /// Passes the operation of a one-shot transaction to the resource manager, and records the promise. None
     /// if the participant stops.
@@ -43,10 +51,24 @@ impl DatabaseJournal {
         request: PrepareRequest,
     ) -> Option<Resolution> {
         let mut backoff = Backoff::new(POLL_INTERVAL, MAX_POLL_BACKOFF);
+        let mut may_share = true;
         loop {
-            let reason = match self.calls.try_prepare(transaction, operation).await? {
+            let one_shot = OneShot {
+                request: request.request_hash,
+                may_share: std::mem::take(&mut may_share),
+            };
+            let reason = match one_shot
+                .scope(self.calls.try_prepare(transaction, operation))
+                .await?
+            {
                 PrepareAttempt::Conclusive(Resolution::Yes { redo, result }) => {
-                    return self.promise(transaction, redo, result, request).await;
+                    match self
+                        .try_promise(transaction, redo, result, request.clone())
+                        .await?
+                    {
+                        PromiseAttempt::RolledBack(_) if one_shot.may_share => continue,
+                        attempt => return self.conclude(transaction, attempt).await,
+                    }
                 }
                 PrepareAttempt::Conclusive(without_holds) => return Some(without_holds),
                 PrepareAttempt::UncheckedNo { reason } => {
@@ -196,7 +218,13 @@ impl DatabaseJournal {
         result: Option<Output>,
         request: PrepareRequest,
     ) -> Option<Resolution> {
-        let resolution = self.try_promise(transaction, work_redo, result, request).await?;
+        let attempt = self.try_promise(transaction, work_redo, result, request).await?;
+        self.conclude(transaction, attempt).await
+    }
+
+    /// The vote after an attempt to promise. A promise of any process takes precedence over a No.
+    async fn conclude(&self, transaction: TransactionId, attempt: PromiseAttempt) -> Option<Resolution> {
+        let (PromiseAttempt::Final(resolution) | PromiseAttempt::RolledBack(resolution)) = attempt;
         if matches!(resolution, Resolution::Promised(_)) {
             return Some(resolution);
         }
@@ -210,22 +238,22 @@ impl DatabaseJournal {
         work_redo: Bytes,
         result: Option<Output>,
         request: PrepareRequest,
-    ) -> Option<Resolution> {
+    ) -> Option<PromiseAttempt> {
         if work_redo == LOCKED {
-            return Some(match self.unlock(transaction).await? {
+            return Some(PromiseAttempt::Final(match self.unlock(transaction).await? {
                 Ok(()) => Resolution::ReadOnly,
                 Err(reason) => Resolution::NoWithLocks {
                     reason,
                     redo: work_redo,
                 },
-            });
+            }));
         }
         // The state machine checks the size, too, but it hears of this promise only when it is made.
         if let Err(reason) = Output::check_size(result.as_ref().map_or(0, |result| result.as_bytes().len())) {
-            return Some(Resolution::NoWithLocks {
+            return Some(PromiseAttempt::Final(Resolution::NoWithLocks {
                 reason,
                 redo: work_redo,
-            });
+            }));
         }
         let hash = request.request_hash;
         let (prepared, identity) = (promise_of(&self.shared, result, request), self.shared.identity());
@@ -236,7 +264,7 @@ impl DatabaseJournal {
             redo: work_redo,
         };
         let promised = self.supervisor.attempt(transaction, "promise", call).await;
-        Some(match promised {
+        Some(PromiseAttempt::Final(match promised {
             Ok(Promise::Yes(witness)) => Resolution::Promised(Box::new(SharedPromise {
                 prepared,
                 witness,
@@ -247,9 +275,13 @@ impl DatabaseJournal {
             Ok(Promise::Elsewhere) => no(Reason::busy(
                 "another process of the participant is handling the transaction",
             )),
+            Ok(Promise::RolledBack) => {
+                let reason = Reason::busy("the batch of the operation was rolled back");
+                return Some(PromiseAttempt::RolledBack(no(reason)));
+            }
             // The promise may exist nevertheless, and another process may have voted Yes since.
             Err(failure) => no(self.supervisor.reason_if_survivable(failure)?),
-        })
+        }))
     }
 
     /// As [`find`](Self::find), but waits until the deadline while another process works on the branch,

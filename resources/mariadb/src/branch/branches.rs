@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use unanimo_participant::{Bytes, TransactionId};
+use unanimo_participant::TransactionId;
 
 use crate::connections::session::Session;
 
@@ -11,8 +11,8 @@ use crate::connections::session::Session;
 pub(crate) enum Branch {
     /// Operations have run in its SQL transaction, which is open.
     Open(Session),
-    /// The SQL transaction is open, and the operation is kept in memory until it is stored with the promise.
-    Held(Session, Bytes),
+    /// The SQL transaction is open, and its session has the locks of these branches in the shared journal.
+    Held(Session, Vec<TransactionId>),
     /// A call is running.
     Working,
     /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The
@@ -63,11 +63,11 @@ impl Branches {
         }
     }
 
-    /// Takes the open SQL transaction of a branch with its operation.
-    pub(crate) fn take_held(&self, transaction: TransactionId) -> Option<(Session, Bytes)> {
+    /// Takes the open SQL transaction of a branch with the branches that it has locked.
+    pub(crate) fn take_held(&self, transaction: TransactionId) -> Option<(Session, Vec<TransactionId>)> {
         let mut branches = self.lock();
         match branches.remove(&transaction)? {
-            Branch::Held(session, operation) => Some((session, operation)),
+            Branch::Held(session, locked) => Some((session, locked)),
             other => {
                 branches.insert(transaction, other);
                 None

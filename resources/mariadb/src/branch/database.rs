@@ -302,20 +302,6 @@ impl Database {
         }
     }
 
-    /// Rolls back a refused operation with these statements, and returns the No.
-    pub(crate) async fn refuse(
-        &self,
-        failure: Failure,
-        session: Session,
-        call: Call,
-        roll_back: &str,
-    ) -> Result<Preparation, ResourceError> {
-        let reason = failure.into_reason()?;
-        self.roll_back(session, roll_back).await?;
-        call.finish(None);
-        Ok(reason.into())
-    }
-
     /// Rolls back with these statements. If they fail, kills the connection, so that the server rolls back.
     pub(crate) async fn roll_back(&self, session: Session, statements: &str) -> Result<(), ResourceError> {
         self.roll_back_reading::<Row>(session, statements).await.map(drop)
@@ -338,11 +324,18 @@ impl Database {
         Ok(None)
     }
 
-    /// The statements that end the SQL transaction of an operation without a promise.
-    pub(crate) fn rollback_statements(&self, transaction: TransactionId) -> String {
+    /// Records that these branches have a call in this session.
+    pub(crate) fn calls(&self, batch: impl Iterator<Item = TransactionId>, session: &Session) -> Vec<Call> {
+        batch
+            .map(|one| self.branches.call(one, session.connection_id()))
+            .collect()
+    }
+
+    /// The statements that end the SQL transaction of a batch without promises.
+    pub(crate) fn rollback_statements(&self, locked: &[TransactionId]) -> String {
         match self.names.shares_journal {
             false => ROLLBACK.to_owned(),
-            true => format!("{ROLLBACK}; {}", tables::unlock_branch(&self.names, transaction)),
+            true => format!("{ROLLBACK}; {}", tables::unlock_branches(&self.names, locked)),
         }
     }
 

@@ -5,6 +5,7 @@
 
 use mysql_async::Params;
 use unanimo_participant::TransactionId;
+use unanimo_participant::database::reservations::Member;
 
 use crate::names::Names;
 
@@ -14,15 +15,16 @@ pub(crate) const TABLE: &str = "unanimo_branches";
 /// on.
 pub(crate) const IS_READ_ONLY: &str = "concat(@@read_only) not in ('0', 'OFF')";
 
-/// Adds a reservation with the values of [`reservation`]. The operation is sent as hexadecimal digits,
-/// because the server would convert other values to the character set of the session.
-pub(crate) const RESERVE: &str = "insert into unanimo_branches values (?, ?, ?, unhex(?), 0)";
-
-/// The parameters of [`RESERVE`].
-pub(crate) fn reservation(names: &Names, transaction: TransactionId, operation: &[u8]) -> Params {
-    let (participant, incarnation) = (names.owner(), names.incarnation.to_string());
-    let (transaction, operation) = (transaction.to_string(), hex::encode(operation));
-    (participant, transaction, incarnation, operation).into()
+/// Adds reservations. An operation is sent as hexadecimal digits, because the server would convert other values
+/// to the character set of the session.
+pub(crate) fn insert_reservations(names: &Names, batch: &[&Member]) -> String {
+    let (participant, incarnation) = (names.owner(), names.incarnation);
+    let row = |member: &&Member| {
+        let (transaction, operation) = (member.transaction, bytes_literal(&member.operation));
+        format!("('{participant}', '{transaction}', '{incarnation}', {operation}, 0)")
+    };
+    let rows: Vec<String> = batch.iter().map(row).collect();
+    format!("insert into {TABLE} values {}", rows.join(", "))
 }
 
 /// The empty string as an SQL literal. `sql_mode = empty_string_is_null` turns `''` into null.
@@ -151,7 +153,7 @@ pub(crate) fn delete_by_key(
     )
 }
 
-fn list(transactions: &[TransactionId]) -> String {
+pub(crate) fn list(transactions: &[TransactionId]) -> String {
     let quoted: Vec<String> = transactions.iter().map(|one| format!("'{one}'")).collect();
     quoted.join(", ")
 }

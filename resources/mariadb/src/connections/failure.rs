@@ -26,8 +26,6 @@ const NO_PARTICIPANT: u16 = 1048;
 /// The errors after which the server has rolled back the whole transaction: a deadlock, a changed row, too
 /// many locks, and with `innodb_rollback_on_timeout` a lock timeout.
 pub(crate) const MAY_ROLL_BACK: [u16; 4] = [1213, 1020, 1206, 1205];
-/// A write outside of the library's transaction, in a read-only session.
-pub(crate) const READ_ONLY: u16 = 1792;
 /// The table does not exist.
 pub(crate) const NO_TABLE: u16 = 1146;
 /// There is no such savepoint.

@@ -39,6 +39,8 @@ pub(crate) struct Session {
     needs_scope: AtomicBool,
     /// The transaction of the first method that the service has run, for the log.
     transaction: OnceLock<TransactionId>,
+    /// Whether a `reserve` may run next on the connection.
+    may_reserve_next: bool,
 }
 
 impl Session {
@@ -50,6 +52,7 @@ impl Session {
         // Waits for the reset after the previous transaction.
         drop(lease.connection.lock().await);
         let session = Self {
+            may_reserve_next: lease.runs_operations,
             lease,
             needs_scope: AtomicBool::new(false),
             transaction: OnceLock::new(),
@@ -65,10 +68,6 @@ impl Session {
         transaction: TransactionId,
         method: impl FnOnce(Sql) -> F,
     ) -> Result<T, Failure> {
-        // The previous method of a batch belongs to another transaction.
-        if self.needs_scope.load(Ordering::Relaxed) && self.transaction.get() != Some(&transaction) {
-            self.run("do 0").await?;
-        }
         let mut connection = self.connection()?;
         connection.usable().map_err(Failure::of_guard)?;
         self.transaction.get_or_init(|| transaction);
@@ -113,17 +112,9 @@ impl Session {
         self.rows::<Row>(statements).await.map(drop)
     }
 
-    /// Fails if the replies of the connection lag.
-    pub(crate) async fn check_replies(&self) -> Result<(), Failure> {
-        self.connection()?
-            .check_replies()
-            .await
-            .map_err(Failure::of_guard)
-    }
-
     /// Executes a last change and commits. Returns an error if the operation has ended the SQL transaction.
-    pub(crate) async fn commit(&self, change: &str, values: Params) -> Result<(), Failure> {
-        let commit = with_literals(&format!("{RELEASE_GUARD}; {change}; commit"), values);
+    pub(crate) async fn commit(&self, change: &str) -> Result<(), Failure> {
+        let commit = format!("{RELEASE_GUARD}; {change}; commit");
         self.run_to_commit(&commit).await.map(drop)
     }
 
@@ -196,6 +187,12 @@ impl Session {
         self.lease.permit()
     }
 
+    /// For a participant whose connections never run a service's `reserve`. The caller has to release the
+    /// session's named locks.
+    pub(crate) fn skip_reset(&mut self) {
+        self.may_reserve_next = false;
+    }
+
     /// Returns the connection to the pool, if it is reusable. The SQL transaction must have ended. Resets a
     /// session that was lent, and one in which a `reserve` may run next, so that [`COUNT_BOUNDARIES`] counts
     /// from zero.
@@ -203,7 +200,7 @@ impl Session {
         if self.lease.is_reusable()
             && let Ok(connection) = self.connection()
         {
-            match self.transaction.get().is_some() || self.lease.runs_operations {
+            match self.transaction.get().is_some() || self.may_reserve_next {
                 true => self.lease.start_reset(connection),
                 false => drop(connection),
             }

@@ -1,12 +1,12 @@
 //! The tables of a participant's journal.
 
-use mysql_async::Params;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Generation, RequestHash};
 use unanimo_participant::TransactionId;
+use unanimo_participant::database::reservations::NewPromise;
 
 use super::LivenessLock;
-use crate::branch::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key};
+use crate::branch::table::{EMPTY, IS_READ_ONLY, bytes_literal, delete_by_key, list};
 use crate::connections::session::{BEGIN, ROLLBACK};
 use crate::flavor::Flavor;
 use crate::names::{Names, lock_numbers};
@@ -116,61 +116,103 @@ pub(crate) fn confirm(names: &Names, generation: Generation, identity: Option<Cl
     )
 }
 
-/// Locks a branch for this process. Reads whether the lock was free, and whether this process still holds its
-/// liveness lock. [`locks`] builds the statement's parameters.
-pub(crate) const LOCK_BRANCH: &str = "select coalesce(get_lock(?, 0), 0), is_used_lock(?) is not null";
-
-/// The parameters of [`LOCK_BRANCH`].
-pub(crate) fn locks(names: &Names, transaction: TransactionId, liveness: &LivenessLock) -> Params {
-    (names.branch_lock(transaction), &liveness.name).into()
-}
-
-pub(crate) fn unlock_branch(names: &Names, transaction: TransactionId) -> String {
-    format!("do release_lock('{}')", names.branch_lock(transaction))
-}
-
-/// Rolls back the SQL transaction of an operation, and reads whether another process has promised, committed
-/// or closed the transaction.
-pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
+/// Locks branches for this process. Reads whether all locks were free, and whether this process still holds
+/// its liveness lock.
+pub(crate) fn lock_branches(names: &Names, batch: &[TransactionId], liveness: &LivenessLock) -> String {
+    let lock = |one: &TransactionId| format!("get_lock('{}', 0)", names.branch_lock(*one));
+    let locks: Vec<String> = batch.iter().map(lock).collect();
     format!(
-        "{ROLLBACK}; select exists (select 1 from unanimo_promises where {} and (is_committed or waiting_since is not null)) \
-         or exists (select 1 from unanimo_participants where {} and closed_below > '{transaction}'); commit; {}",
-        row_filter(names, transaction),
-        of_participant(names),
-        unlock_branch(names, transaction)
+        "select coalesce({}, 0), is_used_lock('{}') is not null",
+        locks.join(" and "),
+        liveness.name
     )
 }
 
-/// Adds a promise with its operation. Fails if the generation has ended, or the transaction is closed.
+pub(crate) fn unlock_branches(names: &Names, batch: &[TransactionId]) -> String {
+    format!("do {}", releases(names, batch))
+}
+
+fn releases(names: &Names, batch: &[TransactionId]) -> String {
+    let release = |one: &TransactionId| format!("release_lock('{}')", names.branch_lock(*one));
+    batch.iter().map(release).collect::<Vec<_>>().join(", ")
+}
+
+/// The condition that a process has promised, committed or closed one of these transactions.
+pub(crate) fn is_promised(names: &Names, batch: &[TransactionId]) -> String {
+    let (own, lowest) = (of_participant(names), batch.iter().min().map(ToString::to_string));
+    format!(
+        "(exists (select 1 from unanimo_promises force index (primary) where transaction in ({}) and {own} \
+         and (is_committed or waiting_since is not null)) \
+         or exists (select 1 from unanimo_participants where {own} and closed_below > '{}'))",
+        list(batch),
+        lowest.unwrap_or_default()
+    )
+}
+
+/// Rolls back the SQL transaction of an operation, and reads whether it [is promised](is_promised).
+pub(crate) fn refuse(names: &Names, transaction: TransactionId) -> String {
+    let (is_promised, unlock) = (
+        is_promised(names, &[transaction]),
+        unlock_branches(names, &[transaction]),
+    );
+    format!("{ROLLBACK}; select {is_promised}; commit; {unlock}")
+}
+
+/// Adds promises with their operations. Fails if the generation has ended, or a transaction is closed.
 ///
 /// `latest_rows` is [`Session::latest_rows`](crate::connections::session::Session::latest_rows). It is needed
 /// because the participant's row changes every second, possibly between the first query of the operation and
 /// the promise.
-pub(crate) fn promise(names: &Names, liveness: &LivenessLock, latest_rows: &str) -> String {
-    let participant = current_participant(names, liveness, "and (closed_below is null or closed_below <= ?)");
-    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. On MariaDB
-    // the statement has its own lock timeout, because the service's timeout may be zero there, and `close`
-    // briefly locks the participant's row.
-    format!(
-        "/*M! set statement {latest_rows}innodb_lock_wait_timeout = 30 for */ \
-         insert into unanimo_promises (transaction, participant, waiting_since, request, record, operation) \
-         values (?, (select {participant}), now(3), unhex(?), unhex(?), unhex(?))"
-    )
+pub(crate) fn promise(
+    names: &Names,
+    liveness: &LivenessLock,
+    latest_rows: &str,
+    batch: &[NewPromise],
+) -> String {
+    let insert = "insert into unanimo_promises (transaction, participant, waiting_since, request, record, operation) values";
+    let row = |promise: &NewPromise, participant: &str| {
+        let NewPromise {
+            member,
+            request,
+            record,
+        } = promise;
+        let values: [&[u8]; 3] = [request.as_bytes(), record, &member.operation];
+        let [request, record, operation] = values.map(bytes_literal);
+        format!(
+            "('{}', {participant}, now(3), {request}, {record}, {operation})",
+            member.transaction
+        )
+    };
+    let mut batch: Vec<&NewPromise> = batch.iter().collect();
+    batch.sort_by_key(|promise| promise.member.transaction);
+    let is_open = format!(
+        "and (closed_below is null or closed_below <= '{}')",
+        batch[0].member.transaction
+    );
+    let participant = format!("(select {})", current_participant(names, liveness, &is_open));
+    // If the subquery finds no participant, the insert of a null fails, and nothing is committed. The row has
+    // a statement of its own, because among several rows a null may be only a warning. On MariaDB the statement
+    // has its own lock timeout, because the service's timeout may be zero there, and `close` briefly locks the
+    // participant's row.
+    let first = format!(
+        "/*M! set statement {latest_rows}innodb_lock_wait_timeout = 30 for */ {insert} {}",
+        row(batch[0], &participant)
+    );
+    let participant = format!("'{}'", names.owner());
+    let others: Vec<String> = batch[1..]
+        .iter()
+        .map(|promise| row(promise, &participant))
+        .collect();
+    match others.is_empty() {
+        true => first,
+        false => format!("{first}; {insert} {}", others.join(", ")),
+    }
 }
 
-/// Runs after the commit of a [`promise`]: reads the promise's position, and unlocks the branch.
-pub(crate) const AFTER_PROMISE: &str = "select last_insert_id(), release_lock(?)";
-
-/// The parameters of [`promise`], followed by the parameter of [`AFTER_PROMISE`].
-pub(crate) fn promise_values(
-    names: &Names,
-    transaction: TransactionId,
-    request: RequestHash,
-    [record, operation]: [&[u8]; 2],
-) -> Params {
-    let [request, record, operation] = [request.as_bytes(), record, operation].map(hex::encode);
-    let (id, lock) = (transaction.to_string(), names.branch_lock(transaction));
-    (&id, &id, request, record, operation, lock).into()
+/// Runs after the commit of [`promise`]: reads a position of the batch, and unlocks the branches. Any copy of
+/// the data that has the row at this position has the whole batch.
+pub(crate) fn after_promise(names: &Names, locked: &[TransactionId]) -> String {
+    format!("select last_insert_id(), {}", releases(names, locked))
 }
 
 /// Allocates an auto-increment position above those of all earlier commits, and commits it. If this process
@@ -294,10 +336,6 @@ pub(crate) fn select_closed(names: &Names, below: TransactionId, limit: u64) -> 
 /// condition would wait for rows that are locked while a decision is applied.
 pub(crate) fn delete_closed(names: &Names, transactions: Vec<String>) -> String {
     delete_by_key(names, "unanimo_promises", transactions, "waiting_since is null")
-}
-
-fn row_filter(names: &Names, transaction: TransactionId) -> String {
-    format!("transaction = '{transaction}' and {}", of_participant(names))
 }
 
 fn of_participant(names: &Names) -> String {

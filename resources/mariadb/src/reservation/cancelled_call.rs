@@ -5,26 +5,30 @@
 //! their locks, and exceed the pool's limit until they use up the server's connections.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::time::timeout;
 use unanimo_core::error_chain;
 use unanimo_participant::ResourceError;
 
 use crate::branch::database::Database;
-use crate::connections::failure::with_timeout;
+use crate::connections::failure::unavailable;
 use crate::connections::session::Session;
 
 /// Runs statements of this session. Kills its connection if they time out, or if this future is dropped.
 pub(super) async fn kill_if_cancelled<T>(
     database: &Arc<Database>,
     session: &Session,
+    within: Duration,
     statements: impl Future<Output = T>,
 ) -> Result<T, ResourceError> {
     let mut guard = KillOnDrop {
         database,
         session: Some(session),
     };
-    let done = with_timeout(statements).await?;
+    let done = timeout(within, statements).await;
+    let done = done.map_err(|_| unavailable(format!("the server did not answer within {within:?}")))?;
     guard.session = None;
     Ok(done)
 }

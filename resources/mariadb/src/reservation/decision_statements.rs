@@ -3,25 +3,20 @@
 //! The SQL transaction sets an *intent* in the reservation's row before the service's method runs, and clears
 //! it before the commit. So another SQL transaction sees an intent only if the method has run its own commit.
 
-use std::iter::repeat;
-
-use mysql_async::Params;
 use unanimo_core::participant::must_apply;
 use unanimo_participant::TransactionId;
+use unanimo_participant::database::reservations::Member;
 
-use super::confirm_queue::MAX_BATCH;
-use crate::branch::database::DECISION_LOCK_TIMEOUTS;
-use crate::connections::session::{BEGIN, ROLLBACK};
+use crate::branch::table::list;
 use crate::names::Names;
 
 /// The columns of a [`LockedRow`]: transaction, operation, whether it is undecided (null without a
 /// reservation), whether it had an intent.
-pub(super) type Columns = (Vec<u8>, Option<Vec<u8>>, Option<bool>, bool);
+pub(super) type Columns = (String, Option<Vec<u8>>, Option<bool>, bool);
 
 /// The row of a reservation, as it was before this SQL transaction locked it.
 pub(super) struct LockedRow {
-    pub(super) transaction: Vec<u8>,
-    pub(super) operation: Vec<u8>,
+    pub(super) member: Member,
     pub(super) state: RowState,
 }
 
@@ -37,8 +32,7 @@ impl LockedRow {
     /// None if the reservation is missing or cancelled.
     pub(super) fn new((transaction, operation, is_undecided, has_intent): Columns) -> Option<Self> {
         Some(Self {
-            transaction,
-            operation: operation.unwrap_or_default(),
+            member: Member::new(transaction.parse().ok()?, operation.unwrap_or_default()),
             state: match (is_undecided?, has_intent) {
                 (true, false) => RowState::Reserved,
                 (true, true) => RowState::PartlyApplied,
@@ -53,89 +47,25 @@ impl LockedRow {
     }
 }
 
-/// The statements for one reservation. Their parameter is its [`key`].
+/// Single statements on the rows of a batch.
 pub(super) struct DecisionStatements {
-    /// Begins an SQL transaction, locks and reads a [`LockedRow`], and sets the intent.
+    /// Locks and reads each [`LockedRow`].
     pub(super) lock: String,
+    pub(super) set_intent: String,
+    /// With this an operator lets the decision run again.
+    pub(super) clear_intent: String,
     pub(super) confirm: String,
     /// Leaves a committed row unchanged.
     pub(super) cancel: String,
-    clear_intent: String,
-}
-
-/// The statements for a group commit. Their parameters are [`batch_keys`].
-pub(super) struct BatchStatements {
-    /// Begins an SQL transaction, and locks and reads each [`LockedRow`] that no other SQL transaction has
-    /// locked.
-    pub(super) lock: String,
-    /// Also disables lock waits, until `confirm` or `roll_back`. `lock` must not disable them, because it
-    /// would then fail at a locked row instead of skipping it.
-    pub(super) set_intents: String,
-    pub(super) clear_intents: String,
-    pub(super) confirm: String,
-    /// Has no parameters.
-    pub(super) roll_back: String,
 }
 
 impl DecisionStatements {
-    pub(super) fn new(names: &Names) -> Self {
-        let rows = RowStatements::new(names, 1);
-        Self {
-            lock: format!("{BEGIN}; {}; {}", rows.lock, rows.set_intent),
-            confirm: rows.confirm,
-            cancel: rows.cancel,
-            clear_intent: rows.clear_intent,
-        }
-    }
-
-    /// The statement with which an operator lets the decision run again.
-    pub(super) fn clear_intent(&self, transaction: TransactionId) -> String {
-        self.clear_intent.replace('?', &format!("'{transaction}'"))
-    }
-}
-
-impl BatchStatements {
-    pub(super) fn new(names: &Names) -> Self {
-        let rows = RowStatements::new(names, MAX_BATCH);
-        let no_waits = "set innodb_lock_wait_timeout = 0, lock_wait_timeout = 0";
-        Self {
-            lock: format!("{BEGIN}; {} skip locked", rows.lock),
-            set_intents: format!("{}; {no_waits}", rows.set_intent),
-            clear_intents: rows.clear_intent,
-            confirm: format!("{}; set {DECISION_LOCK_TIMEOUTS}", rows.confirm),
-            roll_back: format!("{ROLLBACK}; set {DECISION_LOCK_TIMEOUTS}"),
-        }
-    }
-}
-
-/// The parameter that selects one transaction.
-pub(super) fn key(transaction: TransactionId) -> Params {
-    (transaction.to_string(),).into()
-}
-
-/// The parameters that select these transactions. Padded with nulls, so that one statement serves all batch
-/// sizes.
-pub(super) fn batch_keys(transactions: impl Iterator<Item = TransactionId>) -> Params {
-    let keys = transactions.map(|transaction| Some(transaction.to_string()));
-    keys.chain(repeat(None))
-        .take(MAX_BATCH)
-        .collect::<Vec<_>>()
-        .into()
-}
-
-/// Single statements on the rows of a fixed number of transactions.
-struct RowStatements {
-    lock: String,
-    set_intent: String,
-    clear_intent: String,
-    confirm: String,
-    cancel: String,
-}
-
-impl RowStatements {
-    fn new(names: &Names, count: usize) -> Self {
-        let (participant, keys) = (names.owner(), vec!["?"; count].join(", "));
-        let filter = format!("participant = '{participant}' and transaction in ({keys})");
+    pub(super) fn new(names: &Names, batch: &[TransactionId]) -> Self {
+        let filter = format!(
+            "participant = '{}' and transaction in ({})",
+            names.owner(),
+            list(batch)
+        );
         match names.shares_journal {
             false => Self::of_branches(names, &filter),
             true => Self::of_promises(&filter),
@@ -156,7 +86,7 @@ impl RowStatements {
             set_intent: format!("update {table} set {intent} where {undecided}"),
             clear_intent: format!("update {table} set {no_intent} where {undecided}"),
             confirm: format!("update {table} set {mark} where {filter}"),
-            cancel: format!("delete from unanimo_branches where {undecided}"),
+            cancel: format!("delete unanimo_branches from {table} where {undecided}"),
         }
     }
 

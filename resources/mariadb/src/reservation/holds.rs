@@ -1,6 +1,7 @@
 //! The interface of holds: reservations for customers before there is a transaction, such as the goods in a
 //! cart.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use unanimo_core::{HoldId, Vote};
 use unanimo_participant::database::{HoldExpiry, reservations};
 use unanimo_participant::{Bytes, ResourceError};
 
-use super::{Reservation, Reservations};
+use super::Reservations;
 use crate::branch::database::Database;
 use crate::checks::{prepare_tables, warn_of_connection_limits, with_check_timeout};
 use crate::connections::failure::{unavailable, with_timeout};
@@ -41,7 +42,7 @@ impl<R> Clone for Holds<R> {
     }
 }
 
-impl<R: Reservation> Holds<R> {
+impl<R: 'static> Holds<R> {
     /// Reserves the resources of an operation for at least `time`, up to a year. After that time, unless a
     /// transaction has promised the hold, it is released by a periodic sweep or by a request that needs the
     /// resources. A No creates no hold.
@@ -74,7 +75,7 @@ impl<R: Reservation> Holds<R> {
     }
 }
 
-impl<R: Reservation> Reservations<R> {
+impl<R: 'static> Reservations<R> {
     /// Enables holds: reservations for customers before there is a transaction. Creates the table
     /// `unanimo_holds` if it is missing, and starts the sweep that releases expired holds.
     ///
@@ -92,17 +93,12 @@ impl<R: Reservation> Reservations<R> {
             with_check_timeout(checked).await.map_err(unavailable)?;
             // Ignores a failed disconnect, because the table exists and this connection is not used again.
             let _ = with_timeout(connection.disconnect()).await;
-            let Self {
-                database,
-                service,
-                decisions,
-            } = self.clone();
-            let database = Arc::downgrade(&database);
+            let (database, shared) = (Arc::downgrade(&self.database), Arc::clone(&self.shared));
             let search = move |database| {
                 reservations::release_expired(Self {
                     database,
-                    service: Arc::clone(&service),
-                    decisions: Arc::clone(&decisions),
+                    shared: Arc::clone(&shared),
+                    service: PhantomData,
                 })
             };
             tokio::spawn(HoldExpiry::keep_searching(

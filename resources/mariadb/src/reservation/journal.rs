@@ -11,19 +11,21 @@ use unanimo_core::participant::{JournalReading, JournalVerdict, PromiseRecord, W
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Cause, Generation, Position, Reason, RequestHash};
 use unanimo_participant::database::admit_heartbeat;
+use unanimo_participant::database::reservations::{self, NewPromise, Setback};
 use unanimo_participant::shared_journal::{
     JournalFuture, Lookup, Promise, SharedJournal, SharedState, UNREGISTERED,
 };
-use unanimo_participant::{Bytes, Preparation, ResourceError, TransactionId};
+use unanimo_participant::{Bytes, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 
-use super::refuse_if_ended;
+use super::Reservations;
+use super::reserve::{Attempt, finish_all};
 use crate::branch::branches::{Branch, Call};
 use crate::branch::database::{BATCH, Database};
 use crate::connections::failure::{
     Failure, TIMEOUT, statement_timed_out, try_with_timeout, unavailable, with_timeout,
 };
-use crate::connections::session::{BEGIN, Session, with_literals};
+use crate::connections::session::{BEGIN, Session};
 use crate::journal::{LivenessLock, tables};
 
 /// Interval at which a waiting operation checks whether the cluster has confirmed the generation.
@@ -52,11 +54,12 @@ enum PromiseState {
     Cancelled,
 }
 
-pub(super) struct ReservationJournal {
+pub(super) struct ReservationJournal<R> {
+    reservations: Reservations<R>,
     database: Arc<Database>,
 }
 
-impl SharedJournal for ReservationJournal {
+impl<R: 'static> SharedJournal for ReservationJournal<R> {
     fn heartbeat<'a>(&'a self, address: &'a str) -> JournalFuture<'a, SharedState> {
         Box::pin(async move {
             admit_heartbeat(self.database.check_logins().await, self.has_live_peer()).await?;
@@ -94,7 +97,12 @@ impl SharedJournal for ReservationJournal {
         request: RequestHash,
         record: Bytes,
     ) -> JournalFuture<'_, Promise> {
-        Box::pin(self.commit_reservation(transaction, request, record))
+        Box::pin(reservations::promise(
+            &self.reservations,
+            transaction,
+            request,
+            record,
+        ))
     }
 
     fn find(&self, transaction: TransactionId) -> JournalFuture<'_, Lookup> {
@@ -104,23 +112,24 @@ impl SharedJournal for ReservationJournal {
     fn lock(&self, transaction: TransactionId) -> JournalFuture<'_, ()> {
         Box::pin(async move {
             let deadline = self.database.deadline();
-            let begun = self.begin_locked(transaction, deadline).await?;
-            let (session, call) = begun.ok_or_else(|| unavailable("all database connections are in use"))?;
-            call.finish(Some(Branch::Held(session, Bytes::new())));
+            let begun = self.begin_locked(&[transaction], BEGIN, deadline).await?;
+            let begun = begun.ok_or_else(|| unavailable("all database connections are in use"))?;
+            let (session, call) = begun.map_err(|_| ResourceError::elsewhere())?;
+            call.finish(Some(Branch::Held(session, vec![transaction])));
             Ok(())
         })
     }
 
     fn unlock(&self, transaction: TransactionId) -> JournalFuture<'_, bool> {
         Box::pin(async move {
-            let Some((session, _)) = self.database.branches().take_held(transaction) else {
+            let Some((session, locked)) = self.database.branches().take_held(transaction) else {
                 return Ok(false);
             };
             let call = self
                 .database
                 .branches()
                 .call(transaction, session.connection_id());
-            let unlocked = with_timeout(session.run(&self.database.rollback_statements(transaction))).await;
+            let unlocked = with_timeout(session.run(&self.database.rollback_statements(&locked))).await;
             let is_unlocked = matches!(unlocked, Ok(Ok(())));
             if is_unlocked {
                 session.end();
@@ -170,10 +179,11 @@ impl SharedJournal for ReservationJournal {
     }
 }
 
-impl ReservationJournal {
-    pub(super) fn new(database: &Arc<Database>) -> Self {
+impl<R: 'static> ReservationJournal<R> {
+    pub(super) fn new(reservations: &Reservations<R>) -> Self {
         Self {
-            database: Arc::clone(database),
+            reservations: reservations.clone(),
+            database: Arc::clone(&reservations.database),
         }
     }
 
@@ -208,34 +218,46 @@ impl ReservationJournal {
         }
     }
 
-    /// Opens the SQL transaction of an operation, and locks the branch for this process. None if all
+    /// Opens the SQL transaction of a batch with `begin`, and locks its branches for this process. None if all
     /// connections are in use. After a restart of the server it waits until the cluster has confirmed the new
     /// generation.
     pub(super) async fn begin_locked(
         &self,
-        transaction: TransactionId,
+        batch: &[TransactionId],
+        begin: &str,
         deadline: Instant,
-    ) -> Result<Option<(Session, Call)>, ResourceError> {
+    ) -> Result<Option<Result<(Session, Call), Setback>>, ResourceError> {
+        let names = self.database.names();
+        // Several branches also check for repetitions, so that none of their refusals has to. The check
+        // precedes the SQL transaction, which would otherwise keep its snapshot.
+        let check = match batch {
+            [_] => String::new(),
+            _ => format!(
+                "select not {}, true; rollback; ",
+                tables::is_promised(names, batch)
+            ),
+        };
         loop {
             if let Some(liveness) = self.database.journal().confirmed() {
-                let locks = tables::locks(self.database.names(), transaction, &liveness);
-                let start = with_literals(&format!("{BEGIN}; {}", tables::LOCK_BRANCH), locks);
+                let start = format!(
+                    "{}; {check}{begin}",
+                    tables::lock_branches(names, batch, &liveness)
+                );
                 let begun = self
                     .database
-                    .begin_reading::<(bool, bool)>(transaction, &start, deadline);
+                    .begin_reading::<(bool, bool)>(batch[0], &start, deadline);
                 let Some((session, call, found)) = begun.await? else {
                     return Ok(None);
                 };
-                let (is_locked, is_alive) = found.first().copied().unwrap_or_default();
-                if is_locked && is_alive {
-                    return Ok(Some((session, call)));
+                let is_alive = found.first().is_some_and(|(_, is_alive)| *is_alive);
+                if is_alive && found.iter().all(|(is_free, _)| *is_free) {
+                    return Ok(Some(Ok((session, call))));
                 }
-                self.database
-                    .roll_back(session, &self.database.rollback_statements(transaction))
-                    .await?;
+                let rollback = self.database.rollback_statements(batch);
+                self.database.roll_back(session, &rollback).await?;
                 call.finish(None);
                 if is_alive {
-                    return Err(ResourceError::elsewhere());
+                    return Ok(Some(Err(Setback::Elsewhere)));
                 }
                 self.record_lock_loss(&liveness);
             }
@@ -246,78 +268,63 @@ impl ReservationJournal {
         }
     }
 
-    async fn commit_reservation(
-        &self,
-        transaction: TransactionId,
-        request: RequestHash,
-        record: Bytes,
-    ) -> Result<Promise, ResourceError> {
-        let no = |reason| Ok(Promise::No { reason });
-        let Some((session, operation)) = self.database.branches().take_held(transaction) else {
+    /// Inserts the promises with their reservations, and commits the SQL transaction of the first one.
+    pub(super) async fn commit_promises(&self, batch: &[NewPromise]) -> Attempt<Witness> {
+        let (database, names) = (&self.database, self.database.names());
+        let no = |reason| Ok(Err(Setback::RolledBack(reason)));
+        let transactions: Vec<TransactionId> = batch.iter().map(|one| one.member.transaction).collect();
+        let Some((session, locked)) = database.branches().take_held(transactions[0]) else {
             return no(Reason::busy("the branch has no open SQL transaction"));
         };
-        let call = self
-            .database
-            .branches()
-            .call(transaction, session.connection_id());
-        let rollback = self.database.rollback_statements(transaction);
-        let Some(liveness) = self.database.journal().confirmed() else {
-            self.database.roll_back(session, &rollback).await?;
-            call.finish(None);
+        let calls = database.calls(transactions.iter().copied(), &session);
+        let Some(liveness) = database.journal().confirmed() else {
+            database
+                .roll_back(session, &database.rollback_statements(&locked))
+                .await?;
+            finish_all(calls);
             return no(Reason::busy(UNREGISTERED));
         };
-        let promise = tables::promise(self.database.names(), &liveness, session.latest_rows());
-        let values =
-            tables::promise_values(self.database.names(), transaction, request, [&record, &operation]);
-        let commit = format!("{RELEASE_GUARD}; {promise}; commit; {}", tables::AFTER_PROMISE);
-        let promised = with_timeout(session.run_to_commit(&with_literals(&commit, values))).await?;
-        let reason = match promised {
+        let promise = tables::promise(names, &liveness, session.latest_rows(), batch);
+        let commit = format!(
+            "{RELEASE_GUARD}; {promise}; commit; {}",
+            tables::after_promise(names, &locked)
+        );
+        let setback = match with_timeout(session.run_to_commit(&commit)).await? {
             Ok(rows) => {
                 let position = rows.first().and_then(|row| row.get(0));
                 let position =
                     position.ok_or_else(|| unavailable("the reply to the promise has no position"))?;
-                call.finish(None);
+                finish_all(calls);
                 session.end();
-                return Ok(Promise::Yes(
-                    self.database.journal().record_promise(&liveness, position),
-                ));
+                let witness = database.journal().record_promise(&liveness, position);
+                return Ok(Ok(vec![witness; batch.len()]));
             }
-            Err(failure) => refuse_if_ended(self.database.names(), transaction, failure).into_reason()?,
+            Err(failure) => self.reservations.setback(failure, &transactions)?,
         };
-        self.database.roll_back(session, &rollback).await?;
-        call.finish(None);
+        database
+            .roll_back(session, &database.rollback_statements(&locked))
+            .await?;
+        finish_all(calls);
+        let [transaction] = transactions[..] else {
+            return Ok(Err(setback));
+        };
         let entry = self.read_entry(transaction, &liveness).await?;
         if !entry.is_current {
             self.record_lock_loss(&liveness);
         }
         match entry.promise {
-            Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => Ok(Promise::Elsewhere),
+            Some(PromiseState::Waiting { .. } | PromiseState::Committed { .. }) => {
+                Ok(Err(Setback::Elsewhere))
+            }
             Some(PromiseState::Cancelled) => no(Reason::new(Cause::Ended, "the transaction is aborted")),
             None if entry.watermark.closes(transaction) => no(Reason::closed()),
-            None => no(reason),
+            None => Ok(Err(setback)),
         }
     }
 
-    /// Rolls back an operation that votes No or ReadOnly. If another process has promised the same
-    /// transaction, its reservation may be the reason for the vote. Then the result is an error that refers
-    /// to the other process.
-    pub(super) async fn end_unpromised(
-        &self,
-        vote: Preparation,
-        session: Session,
-        call: Call,
-        transaction: TransactionId,
-    ) -> Result<Preparation, ResourceError> {
-        let is_promised = self.roll_back_and_find_promise(session, transaction).await?;
-        call.finish(None);
-        match is_promised {
-            true => Err(ResourceError::elsewhere()),
-            false => Ok(vote),
-        }
-    }
-
-    /// Returns whether another process may have promised the transaction.
-    async fn roll_back_and_find_promise(
+    /// Rolls back an operation that votes No or ReadOnly. Returns whether another process may have promised the
+    /// transaction.
+    pub(super) async fn roll_back_and_find_promise(
         &self,
         session: Session,
         transaction: TransactionId,
@@ -418,13 +425,13 @@ impl ReservationJournal {
 
     /// Rolls back this process's unpromised work for a transaction. A promise is left intact.
     pub(super) async fn release(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        if let Some((session, _)) = self.database.branches().take_held(transaction) {
+        if let Some((session, locked)) = self.database.branches().take_held(transaction) {
             let call = self
                 .database
                 .branches()
                 .call(transaction, session.connection_id());
             self.database
-                .roll_back(session, &self.database.rollback_statements(transaction))
+                .roll_back(session, &self.database.rollback_statements(&locked))
                 .await?;
             call.finish(None);
         }

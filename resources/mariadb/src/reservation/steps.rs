@@ -1,15 +1,15 @@
 //! The statements of MariaDB and MySQL for the steps of reservations and holds.
 
 use unanimo_core::{Hold, HoldId, Reason, Vote};
-use unanimo_participant::TransactionId;
 use unanimo_participant::database::reservations::steps::{
     Claim, End, HoldChange, Release, StoredFault, StoredHold,
 };
-use unanimo_participant::database::reservations::{NewHold, Steps};
+use unanimo_participant::database::reservations::{Member, NewHold, Service, Steps};
 use unanimo_sql::BoxError;
 use unanimo_sql::loan::mariadb::RELEASE_GUARD;
+use unanimo_sql::mariadb::sql::Sql;
 
-use super::{Reservation, Reservations};
+use super::Reservations;
 use crate::connections::failure::Failure;
 use crate::connections::session::Session;
 use crate::hold_table;
@@ -18,25 +18,18 @@ use crate::names::Names;
 /// The columns that [`hold_table::lock`] reads.
 type Row = (Vec<u8>, Option<String>, bool);
 
-pub(super) struct MariaDbSteps<'a, R> {
+pub(super) struct MariaDbSteps<'a> {
     names: &'a Names,
-    service: &'a R,
-    session: &'a Session,
-    /// The id that the service's methods get.
-    transaction: TransactionId,
+    service: &'a Service<Sql>,
+    pub(super) session: &'a Session,
 }
 
 impl<R> Reservations<R> {
-    pub(super) fn steps<'a>(
-        &'a self,
-        session: &'a Session,
-        transaction: TransactionId,
-    ) -> MariaDbSteps<'a, R> {
+    pub(super) fn steps<'a>(&'a self, session: &'a Session) -> MariaDbSteps<'a> {
         MariaDbSteps {
             names: self.database.names(),
-            service: &self.service,
+            service: &self.shared.service,
             session,
-            transaction,
         }
     }
 }
@@ -50,29 +43,37 @@ impl From<StoredFault> for Failure {
     }
 }
 
-impl<R: Reservation> Steps<R::Operation> for MariaDbSteps<'_, R> {
+impl Steps for MariaDbSteps<'_> {
     type Failure = Failure;
+    type Connection = Sql;
 
-    async fn reserve(&mut self, operation: &R::Operation) -> Result<Vote, Failure> {
-        let service = self.service;
-        let method = |mut sql| async move { service.reserve(&mut sql, operation).await };
-        let refusal = match self.session.lend(self.transaction, method).await {
-            Ok(Vote::No { reason }) => reason.into(),
-            Ok(vote) => return Ok(vote),
+    fn service(&self) -> &Service<Sql> {
+        self.service
+    }
+
+    async fn reserve(&mut self, batch: &[Member]) -> Result<Vec<Vote>, Failure> {
+        let methods = match self.service {
+            Service::Single(methods) | Service::Batched(methods) => methods,
+            Service::Escrow(table) => return table.reserve(self, batch).await,
+        };
+        let method = |mut sql| async move { methods.reserve(&mut sql, batch).await };
+        let refusal = match self.session.lend(batch[0].transaction, method).await {
+            Ok(votes) => match votes.as_slice() {
+                [Vote::No { reason }] => reason.clone().into(),
+                _ => return Ok(votes),
+            },
             Err(failure) => failure,
         };
         Err(self.session.check_refusal(refusal).await)
     }
 
-    async fn end(&mut self, end: End, operation: &R::Operation) -> Result<(), Failure> {
-        let service = self.service;
-        let method = |mut sql| async move {
-            match end {
-                End::Confirm => service.confirm(&mut sql, operation).await,
-                End::Cancel => service.cancel(&mut sql, operation).await,
-            }
+    async fn end(&mut self, end: End, batch: &[Member]) -> Result<(), Failure> {
+        let methods = match self.service {
+            Service::Single(methods) | Service::Batched(methods) => methods,
+            Service::Escrow(table) => return table.end(self, end, batch).await,
         };
-        self.session.lend(self.transaction, method).await
+        let method = |mut sql| async move { methods.end(&mut sql, end, batch).await };
+        self.session.lend(batch[0].transaction, method).await
     }
 
     /// Needs no statement, because the server has no deferred triggers.

@@ -2,7 +2,8 @@
 
 use mysql_async::prelude::Queryable as _;
 pub(crate) use unanimo_mariadb::MariaDbOptions as Options;
-use unanimo_mariadb::{MariaDb, Reservations, Xa};
+use unanimo_mariadb::{BatchReservation, BoxError, Escrow, EscrowError, MariaDb, Reservations, Xa};
+pub(crate) use unanimo_mariadb::{Reservations as Manager, Sql as Connection};
 use unanimo_participant::{Bytes, ParticipantOptions};
 
 use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, with_patient_logins};
@@ -12,6 +13,9 @@ pub(crate) type Holds = unanimo_mariadb::Holds<Scripts>;
 
 pub(crate) const NOW: &str = "utc_timestamp(6)";
 pub(crate) const RESERVATIONS: &str = "unanimo_branches";
+/// Inserts a row into `updates` for each update of a row in `accounts`.
+pub(crate) const COUNT_UPDATES: &str =
+    "create trigger counted after update on accounts for each row insert into updates values (1)";
 pub(crate) const SHORT_SLEEP: &str = "do sleep(0.05)";
 
 /// An operation with these statements for `reserve`, `confirm` and `cancel`.
@@ -31,6 +35,23 @@ pub(crate) async fn connect_reserving(url: &str, participant: &ParticipantOption
     connect_with_retry(|| MariaDb::connect_with(options.clone()))
         .await
         .reservation(Scripts)
+}
+
+pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
+    options: Options,
+    service: R,
+) -> Manager<R> {
+    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    server.batch_reservation(service)
+}
+
+pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<Manager<Escrow>, EscrowError> {
+    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    server.escrow(escrow).await
+}
+
+pub(crate) async fn run_statement(sql: &mut Connection, statement: &str) -> Result<(), BoxError> {
+    Ok(sql.query_drop(statement).await?)
 }
 
 /// An operation for a prepared transaction.
@@ -60,6 +81,11 @@ impl World {
     /// The resource manager of a newly started service with prepared transactions.
     pub(crate) async fn preparing_with(&self, options: Options) -> Xa {
         self.xa_with(options).await
+    }
+
+    /// The only value of a query.
+    pub(crate) async fn number(&self, query: &str) -> i64 {
+        self.rows(query).await[0]
     }
 
     /// Every world has its stock.

@@ -15,7 +15,6 @@ mod crashes;
 mod dialect;
 mod dropped_statements;
 mod fencing;
-mod group_commit;
 mod holds;
 mod interactive;
 mod journal;

@@ -1,7 +1,6 @@
 //! A read right after the answer to a commit finds the rows of all members.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
@@ -9,7 +8,7 @@ use tower::{Layer as _, ServiceExt as _, service_fn};
 use unanimo_client::Operation;
 use unanimo_mariadb::mysql_async::Pool;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_mariadb::{BoxError, Reservation, Sql, Vote, Xa};
+use unanimo_mariadb::{BatchEntry, BatchReservation, BoxError, Reservation, Sql, Vote, Xa};
 use unanimo_participant::{Enlistment, JoinLayer, ParticipantId};
 
 use crate::cluster::{Shop, connect, database_options};
@@ -22,8 +21,8 @@ async fn insert(sql: &mut Sql, number: usize) -> Result<(), BoxError> {
         .await?)
 }
 
-/// Inserts its row at the confirm, which lingers for this time to share its SQL transaction.
-struct Confirming(Option<Duration>);
+/// Inserts its row at the confirm.
+struct Confirming;
 
 impl Reservation for Confirming {
     type Operation = usize;
@@ -39,13 +38,26 @@ impl Reservation for Confirming {
     async fn cancel(&self, _: &mut Sql, _: &usize) -> Result<(), BoxError> {
         Ok(())
     }
-
-    fn confirm_linger(&self) -> Option<Duration> {
-        self.0
-    }
 }
 
-const BATCHED: Confirming = Confirming(Some(Duration::from_millis(10)));
+impl BatchReservation<Sql> for Confirming {
+    type Operation = usize;
+
+    async fn reserve(&self, _: &mut Sql, batch: &[BatchEntry<usize>]) -> Result<Vec<Vote>, BoxError> {
+        Ok(vec![Vote::Yes; batch.len()])
+    }
+
+    async fn confirm(&self, sql: &mut Sql, batch: &[BatchEntry<usize>]) -> Result<(), BoxError> {
+        for entry in batch {
+            insert(sql, entry.operation).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self, _: &mut Sql, _: &[BatchEntry<usize>]) -> Result<(), BoxError> {
+        Ok(())
+    }
+}
 
 async fn start(name: &str) -> (World, Shop) {
     let world = World::new(name).await;
@@ -97,14 +109,12 @@ async fn with_xa_and_reservations() {
     let xa = connect_xa(database_options(&world.url, &options)).await;
     let operation = async |mut sql: Sql, number: usize| insert(&mut sql, number).await.map(|()| Vote::Yes);
     shop.serve(options, xa.operation(operation)).await;
-    for (name, port, reservation) in [
-        ("reads_alone", 2, Confirming(None)),
-        ("reads_batched", 3, BATCHED),
-    ] {
-        let options = shop.options(name, port);
-        let server = connect(&world.url, &options).await;
-        shop.serve(options, server.reservation(reservation)).await;
-    }
+    let options = shop.options("reads_alone", 2);
+    let server = connect(&world.url, &options).await;
+    shop.serve(options, server.reservation(Confirming)).await;
+    let options = shop.options("reads_batched", 3);
+    let server = connect(&world.url, &options).await;
+    shop.serve(options, server.batch_reservation(Confirming)).await;
     read_from(&world, &shop, &["reads_xa", "reads_alone", "reads_batched"]).await;
 }
 
@@ -115,7 +125,7 @@ async fn with_several_processes_without_folders() {
         let mut options = shop.without_folder("reads_shared", port);
         options.sync_after = SLOW_SYNC;
         let server = connect(&world.url, &options).await;
-        shop.serve(options, server.reservation(BATCHED)).await;
+        shop.serve(options, server.batch_reservation(Confirming)).await;
     }
     read_from(&world, &shop, &["reads_shared"]).await;
 }

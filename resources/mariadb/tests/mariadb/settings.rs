@@ -18,7 +18,10 @@ use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::bindings::assert_binds;
+use crate::dialect::connect_escrow;
 use crate::reserving_processes::ReservingProcess;
+use crate::suite::batches::Caller;
+use crate::suite::escrow::{TABLES, accounts, debit};
 use crate::suite::holds::id;
 use crate::support::{
     Script, Scripts, TIMEOUT, World, by_flavor, commit, connect_with_retry, no, start_mariadb, start_server,
@@ -183,8 +186,11 @@ async fn galera_supports_reservations_but_not_xa() {
     // The server accepts connections before its Galera cluster is formed.
     let mut connection = Conn::from_url(server.url("")).await.unwrap();
     while connection.query_drop("select 1 from mysql.user").await.is_err() {}
-    crate::group_commit::assert_batches_commit(&server.url("")).await;
     let world = World::at(&server.url(""), "galera").await;
+    world.run(TABLES).await;
+    let escrow = Caller::start(connect_escrow(world.options(), accounts()).await.unwrap(), "").await;
+    escrow.votes(0, [debit("ann", 1), debit("bob", 1)]).await;
+    assert_eq!(escrow.commit_all(0..2).await, [true; 2]);
     let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let error = server.xa().await.err().unwrap();
     assert!(

@@ -1,6 +1,6 @@
 //! One server for most tests, with a database for each test.
 
-use std::sync::{LazyLock, Mutex, mpsc};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -58,15 +58,6 @@ pub(crate) fn start_mariadb(settings: &[(&str, &str)]) -> MariaDbServer {
 
 pub(crate) fn start_server(settings: &[(&str, &str)]) -> MariaDbServer {
     MariaDbServer::start(&fresh_folder(), settings).unwrap()
-}
-
-/// Stops the clock, so that no wait times out on a busy machine. A blocking task keeps tokio from advancing
-/// it, until the guard is dropped.
-pub(crate) fn freeze_clock() -> mpsc::Sender<()> {
-    let (guard, dropped) = mpsc::channel();
-    tokio::task::spawn_blocking(move || dropped.recv_timeout(5 * TIMEOUT));
-    tokio::time::pause();
-    guard
 }
 
 /// The n-th transaction.

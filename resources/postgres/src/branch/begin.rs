@@ -30,6 +30,8 @@ pub(crate) struct SessionStart<D: Driver> {
     /// The connection's `application_name`.
     pub(crate) application: String,
     pub(crate) settings: SessionSettings,
+    /// Follows the word `begin`. Empty for the user's isolation level.
+    pub(crate) isolation: &'static str,
 }
 
 /// Yields false if another process holds the branch's lock. The transaction then has to be rolled back.
@@ -109,20 +111,20 @@ impl<D: Driver> SessionStart<D> {
             }
             None => format!("set local {SETTING} = '{id}'"),
         };
-        let guard = commit_guard::SET;
+        let (guard, isolation) = (commit_guard::SET, self.isolation);
         if !self.lease.is_pooled {
             // `read write` would override an operator who has made the server read-only for a switchover, so
             // the caller checks that.
             let setting = "default_transaction_read_only";
             return Ok(format!(
-                "begin read write; {set_id}; {guard}; set local {setting} to default; show {setting}"
+                "begin{isolation} read write; {set_id}; {guard}; set local {setting} to default; show {setting}"
             ));
         }
         // Drivers name their prepared statements by a counter, so the names may collide with statements that
         // the pooler's other clients have left in this session.
         let settings = self.settings.to_sql(Scope::Transaction, &self.application);
         Ok(format!(
-            "begin; deallocate all; {READ_POOLER_SETTINGS}; {settings}; {set_id}; {guard}"
+            "begin{isolation}; deallocate all; {READ_POOLER_SETTINGS}; {settings}; {set_id}; {guard}"
         ))
     }
 }

@@ -116,6 +116,11 @@ impl<D: Driver> Session<D> {
         &mut self.lease.connection
     }
 
+    /// The connection with its prepared statements.
+    pub(crate) fn lease(&mut self) -> &mut Lease<D::Connection> {
+        &mut self.lease
+    }
+
     /// Must precede each `COMMIT` or `PREPARE TRANSACTION` of changes: see
     /// [`rollback_or_kill`](Self::rollback_or_kill).
     pub(crate) fn note_commit(&mut self) {
@@ -326,7 +331,7 @@ impl<D: Driver> Session<D> {
     }
 
     /// Rolls back within [`TIMEOUT`]. After an error the server may still have locks.
-    pub(super) async fn run_rollback(&mut self) -> Result<(), ResourceError> {
+    pub(crate) async fn run_rollback(&mut self) -> Result<(), ResourceError> {
         let rolling_back = async {
             if self.try_rollback().await.is_ok() {
                 return Ok(());

@@ -2,6 +2,7 @@
 //! prepared once for each session. An [`Echo`] proves that a reply belongs to the statement that was just
 //! sent.
 
+use std::ops::Deref;
 use std::sync::LazyLock;
 
 use unanimo_sql::BoxError;
@@ -12,18 +13,18 @@ use super::pool::Lease;
 use crate::names::with_literals;
 
 /// A statement with up to nine parameters, `$1` to `$9`.
-pub(crate) struct Statement {
+pub(crate) struct Statement<S = LazyLock<String>> {
     /// The name in the server's sessions.
     pub(crate) name: &'static str,
     /// The types of its parameters.
     pub(crate) types: &'static str,
-    pub(crate) sql: LazyLock<String>,
+    pub(crate) sql: S,
 }
 
-impl Statement {
+impl<S: Deref<Target = String>> Statement<S> {
     /// Prepares the statement in the session of a direct connection, unless the session has it.
-    async fn prepare<D: Driver>(&self, lease: &mut Lease<D::Connection>) -> Result<(), BoxError> {
-        if !lease.statements.contains(&self.name) {
+    pub(crate) async fn prepare<D: Driver>(&self, lease: &mut Lease<D::Connection>) -> Result<(), BoxError> {
+        if !lease.is_pooled && !lease.statements.contains(&self.name) {
             let prepare = format!("prepare {} ({}) as {}", self.name, self.types, *self.sql);
             D::run(&mut lease.connection, &prepare).await?;
             lease.statements.push(self.name);
@@ -38,13 +39,18 @@ impl Statement {
         lease: &mut Lease<D::Connection>,
         parameters: &[&str],
     ) -> Result<String, BoxError> {
+        self.prepare::<D>(lease).await?;
+        Ok(self.call(lease, parameters))
+    }
+
+    /// Like [`with`](Self::with), after [`prepare`](Self::prepare).
+    pub(crate) fn call<C>(&self, lease: &Lease<C>, parameters: &[&str]) -> String {
         if lease.is_pooled {
             // A pooler may run the next transaction in another session, which lacks the prepared statement.
-            return Ok(with_literals(&self.sql, parameters));
+            return with_literals(&self.sql, parameters);
         }
-        self.prepare::<D>(lease).await?;
         let parameters: Vec<String> = parameters.iter().map(|parameter| literal(parameter)).collect();
-        Ok(format!("execute {} ({})", self.name, parameters.join(", ")))
+        format!("execute {} ({})", self.name, parameters.join(", "))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Either, maybe_done, select};
@@ -51,6 +51,7 @@ pub(crate) struct Sessions<D: Driver> {
     operation_timeout: Duration,
     /// The number for the `application_name` of the next connection.
     next_number: AtomicU32,
+    is_read_committed: AtomicBool,
 }
 
 /// The session of a branch whose `begin` has been sent.
@@ -94,7 +95,14 @@ impl<D: Driver> Sessions<D> {
             },
             operation_timeout: options.operation_timeout,
             next_number: AtomicU32::new(0),
+            is_read_committed: AtomicBool::new(false),
         }
+    }
+
+    /// Overrides the user's isolation level, for escrow, whose batches on the same rows would otherwise fail
+    /// each other.
+    pub(crate) fn use_read_committed(&self) {
+        self.is_read_committed.store(true, Ordering::Relaxed);
     }
 
     /// The deadline of an operation that starts now.
@@ -353,6 +361,10 @@ impl<D: Driver> Sessions<D> {
             lease,
             transaction,
             settings,
+            isolation: match self.is_read_committed.load(Ordering::Relaxed) {
+                true => " isolation level read committed",
+                false => "",
+            },
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The interface of holds: reservations for customers before there is a transaction, such as the goods in a
 //! cart.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use unanimo_participant::{Bytes, ResourceError};
 use unanimo_sql::postgres::driver::Driver;
 use unanimo_sql::postgres::sql::TokioPostgres;
 
-use super::{Reservation, Reservations};
+use super::Reservations;
 use crate::database::Database;
 
 /// Holds of a service's customers, which reserve resources before an order. Clones share their connections.
@@ -28,7 +29,7 @@ impl<R, D: Driver> Clone for Holds<R, D> {
     }
 }
 
-impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
+impl<R: 'static, D: Driver> Holds<R, D> {
     /// Reserves the resources of an operation for at least `time`, up to a year. After that a request that
     /// needs the resources, or a periodic sweep, releases the hold, unless a transaction has promised it. A
     /// No creates no hold.
@@ -62,7 +63,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Holds<R, D> {
     }
 }
 
-impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
+impl<R: 'static, D: Driver> Reservations<R, D> {
     /// Enables holds: reservations for customers before there is a transaction. Creates the table
     /// `unanimo_holds` if it is missing, and starts to release expired holds.
     ///
@@ -74,11 +75,12 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
         let expiry = self.database.hold_expiry();
         let start = async {
             self.database.start_holding().await?;
-            let (database, service) = (Arc::downgrade(&self.database), Arc::clone(&self.service));
+            let (database, shared) = (Arc::downgrade(&self.database), Arc::clone(&self.shared));
             let search = move |database| {
                 reservations::release_expired(Self {
                     database,
-                    service: Arc::clone(&service),
+                    shared: Arc::clone(&shared),
+                    service: PhantomData,
                 })
             };
             tokio::spawn(HoldExpiry::keep_searching(

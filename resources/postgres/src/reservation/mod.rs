@@ -2,37 +2,40 @@
 //! decision.
 
 mod decision;
+mod escrow;
 mod holds;
 mod journal;
+mod reserve;
+mod statements;
 mod steps;
 mod store;
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use tokio::time::timeout_at;
 use unanimo_core::{Reason, Vote, holds_of};
 use unanimo_participant::database::reservations::steps::End;
-use unanimo_participant::database::reservations::{self, Request};
+use unanimo_participant::database::reservations::{
+    self, BatchEntry, BatchReservation, Batches, ReservationStore as _, Service,
+};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Bytes, Durable, LockHolder, Preparation, ResourceError, ResourceManager, Settlement,
-    TransactionId, parse_operation, refusal_reason,
+    TransactionId, parse_operation,
 };
 use unanimo_sql::BoxError;
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::driver::Driver;
 use unanimo_sql::postgres::sql::{Sql, TokioPostgres};
 
-use crate::branch::branches::Branch;
-use crate::branch::refusal::{end_reading, pool_exhausted, refuse};
-use crate::connections::failure::Failure;
 use crate::database::Database;
 use crate::promise::PromiseKind;
 use crate::server::BATCH;
 use crate::{hold_table, reservation_table as table};
 use journal::ReservationJournal;
 
+pub(crate) use escrow::check_tables;
 pub use holds::Holds;
 
 /// The redo of a reservation. It is a constant, because the server stores all of the reservation's data. The
@@ -151,89 +154,59 @@ pub trait Reservation<C = Sql>: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 }
 
-/// The resource manager of a service with reservations. Clones share its connections.
+/// A [`Reservation`] as a service whose batches have one operation.
+pub(crate) struct OneAtATime<R>(pub(crate) R);
+
+impl<C: Send, R: Reservation<C>> BatchReservation<C> for OneAtATime<R> {
+    type Operation = R::Operation;
+
+    fn read(operation: &[u8]) -> Result<R::Operation, BoxError> {
+        R::read(operation)
+    }
+
+    async fn reserve(&self, sql: &mut C, batch: &[BatchEntry<R::Operation>]) -> Result<Vec<Vote>, BoxError> {
+        Ok(vec![self.0.reserve(sql, &batch[0].operation).await?])
+    }
+
+    async fn confirm(&self, sql: &mut C, batch: &[BatchEntry<R::Operation>]) -> Result<(), BoxError> {
+        self.0.confirm(sql, &batch[0].operation).await
+    }
+
+    async fn cancel(&self, sql: &mut C, batch: &[BatchEntry<R::Operation>]) -> Result<(), BoxError> {
+        self.0.cancel(sql, &batch[0].operation).await
+    }
+}
+
+/// The resource manager of the service `R`, which makes reservations. Clones share its connections.
 pub struct Reservations<R, D: Driver = TokioPostgres> {
     database: Arc<Database<D>>,
-    service: Arc<R>,
+    shared: Arc<Shared<D>>,
+    service: PhantomData<fn() -> R>,
+}
+
+struct Shared<D: Driver> {
+    service: Service<D::Connection>,
+    batches: Batches,
 }
 
 impl<R, D: Driver> Clone for Reservations<R, D> {
     fn clone(&self) -> Self {
         Self {
             database: Arc::clone(&self.database),
-            service: Arc::clone(&self.service),
+            shared: Arc::clone(&self.shared),
+            service: PhantomData,
         }
     }
 }
 
-impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
-    pub(crate) fn new(database: Arc<Database<D>>, service: R) -> Self {
+impl<R: 'static, D: Driver> Reservations<R, D> {
+    pub(crate) fn new(database: Arc<Database<D>>, service: Service<D::Connection>) -> Self {
+        let batches = Batches::default();
         Self {
             database,
-            service: Arc::new(service),
+            shared: Arc::new(Shared { service, batches }),
+            service: PhantomData,
         }
-    }
-
-    /// Reserves in a new SQL transaction, which stays open if the journal is shared.
-    async fn reserve(
-        &self,
-        transaction: TransactionId,
-        bytes: &[u8],
-        request: &Request<R::Operation>,
-    ) -> Result<Preparation, ResourceError> {
-        let database = &self.database;
-        if let (Request::Malformed(error), false) = (request, database.shares_journal()) {
-            return Ok(refusal_reason(&**error).into());
-        }
-        let deadline = database.sessions().deadline();
-        let begun = database.sessions().begin(transaction, deadline);
-        let Some((mut session, call)) = begun.await? else {
-            return Ok(pool_exhausted());
-        };
-        let mut own = self.steps(&mut session);
-        let reserving = reservations::steps::reserve(&mut own, transaction, request);
-        let voted = timeout_at(deadline, reserving).await;
-        let refused = match voted.map_err(|_| database.sessions().timeout_error())? {
-            Ok(vote @ (Vote::Yes | Vote::YesWith(_))) => {
-                match self.add_reservation(&mut session, bytes).await {
-                    // The SQL transaction stays open, because the record of the promise has to be written before
-                    // the reservation is committed.
-                    Ok(()) if database.shares_journal() => {
-                        call.finish(Some(Branch::Open(session)));
-                        return Ok(yes(&vote));
-                    }
-                    Ok(()) => {
-                        call.finish(Some(Branch::Promised));
-                        session.end();
-                        return Ok(yes(&vote));
-                    }
-                    Err(Failure::Unavailable(error)) if !database.shares_journal() => {
-                        let application = session.application.clone();
-                        drop(session);
-                        // The commit may have succeeded although the reply was lost.
-                        if !self.rewrite_reservation(transaction, &application).await? {
-                            return Err(ResourceError::unavailable(error));
-                        }
-                        call.finish(Some(Branch::Promised));
-                        return Ok(yes(&vote));
-                    }
-                    Err(failure) => failure,
-                }
-            }
-            Ok(Vote::ReadOnly) => match end_reading(&mut session).await? {
-                Ok(()) => {
-                    call.finish(None);
-                    session.end();
-                    return Ok(Preparation::ReadOnly);
-                }
-                Err(failure) => failure,
-            },
-            Ok(Vote::No { reason }) => Failure::No(reason),
-            Err(failure) => failure,
-        };
-        refuse(database.server(), refused, session, call)
-            .await
-            .map(Preparation::from)
     }
 
     /// Whether the stored operation of a reservation takes over holds.
@@ -254,11 +227,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Reservations<R, D> {
     }
 }
 
-fn yes(vote: &Vote) -> Preparation {
-    Preparation::yes(Bytes::from_static(REDO), vote.result().cloned())
-}
-
-impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<R, D> {
+impl<R: 'static, D: Driver> ResourceManager for Reservations<R, D> {
     async fn prepare(
         &self,
         transaction: TransactionId,
@@ -279,7 +248,7 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
             let error = "unknown redo format: written by another resource manager or a later version";
             return Err(ResourceError::promise_lost(error));
         }
-        if !self.end(transaction, End::Confirm).await? {
+        if !reservations::decide(self, transaction, End::Confirm).await? {
             self.database.branches().remove(transaction);
             let missing = format!("{} has no row for the transaction", table::TABLE);
             return Err(ResourceError::promise_lost(missing));
@@ -290,18 +259,15 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        let database = &self.database;
-        if database.shares_journal() {
-            if redo.is_none_or(|redo| !redo.is_empty()) {
-                return database.release(transaction).await;
-            }
+        if self.database.shares_journal() && redo.is_some_and(|redo| redo.is_empty()) {
             // If there is no reservation, the record is kept: a late Prepare may need it, and no process
             // would end a reservation without a record.
-            return self.end(transaction, End::Cancel).await.map(drop);
+            return reservations::decide(self, transaction, End::Cancel)
+                .await
+                .map(drop);
         }
-        database
-            .abort_with(transaction, self.end(transaction, End::Cancel))
-            .await
+        reservations::withdraw(self, transaction).await;
+        self.release(transaction).await
     }
 
     async fn restore(&self, transaction: TransactionId, _: Bytes) -> Result<(), ResourceError> {
@@ -378,6 +344,6 @@ impl<R: Reservation<D::Connection>, D: Driver> ResourceManager for Reservations<
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         let shares_journal = self.database.shares_journal();
-        shares_journal.then(|| Arc::new(ReservationJournal(Arc::clone(&self.database))) as _)
+        shares_journal.then(|| Arc::new(ReservationJournal(self.clone())) as _)
     }
 }

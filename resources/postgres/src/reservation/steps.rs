@@ -4,31 +4,54 @@ use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::reservations::steps::{
     Claim, End, HoldChange, Release, StoredFault, StoredHold,
 };
-use unanimo_participant::database::reservations::{NewHold, ReleaseCause, Steps};
+use unanimo_participant::database::reservations::{Member, NewHold, ReleaseCause, Service, Steps};
 use unanimo_sql::BoxError;
 use unanimo_sql::postgres::driver::Driver;
 
-use super::decision::{commit, commit_after_service, run, run_with_echo};
-use super::{Reservation, Reservations};
+use super::Reservations;
+use super::statements::{commit, run, run_with_echo};
 use crate::branch::commit_guard;
 use crate::branch::session::Session;
 use crate::connections::failure::{ENDED, Failure};
 use crate::server::Server;
 use crate::{hold_table, marks};
 
-pub(super) struct PostgresSteps<'a, R, D: Driver> {
+pub(super) struct PostgresSteps<'a, D: Driver> {
     server: &'a Server,
-    service: &'a R,
-    session: &'a mut Session<D>,
+    service: &'a Service<D::Connection>,
+    pub(super) session: &'a mut Session<D>,
+    /// The changes of escrow that have not been sent.
+    pub(super) queued: Vec<String>,
 }
 
 impl<R, D: Driver> Reservations<R, D> {
-    pub(super) fn steps<'a>(&'a self, session: &'a mut Session<D>) -> PostgresSteps<'a, R, D> {
+    pub(super) fn steps<'a>(&'a self, session: &'a mut Session<D>) -> PostgresSteps<'a, D> {
         PostgresSteps {
             server: self.database.server(),
-            service: &self.service,
+            service: &self.shared.service,
             session,
+            queued: Vec::new(),
         }
+    }
+}
+
+impl<D: Driver> PostgresSteps<'_, D> {
+    /// The statements between the service's part and the library's last ones: the reset of the session, or the
+    /// changes of escrow. They release the guard against commits.
+    pub(super) fn before_commit(&mut self) -> String {
+        match self.service {
+            Service::Single(_) | Service::Batched(_) => self.session.reset.before_commit(),
+            Service::Escrow(_) => format!("{}; {}", self.take_queued(), commit_guard::RELEASE),
+        }
+    }
+
+    fn take_queued(&mut self) -> String {
+        std::mem::take(&mut self.queued).join("; ")
+    }
+
+    async fn commit_hold_change(&mut self) -> Result<(), Failure> {
+        let statements = format!("{}; {}", self.before_commit(), hold_table::before_commit());
+        commit(self.server, self.session, &statements).await
     }
 }
 
@@ -41,24 +64,39 @@ impl From<StoredFault> for Failure {
     }
 }
 
-impl<R: Reservation<D::Connection>, D: Driver> Steps<R::Operation> for PostgresSteps<'_, R, D> {
+impl<D: Driver> Steps for PostgresSteps<'_, D> {
     type Failure = Failure;
+    type Connection = D::Connection;
 
-    async fn reserve(&mut self, operation: &R::Operation) -> Result<Vote, Failure> {
-        let voted = self.service.reserve(self.session.connection(), operation).await;
-        voted.map_err(|error| self.session.failure(error))
+    fn service(&self) -> &Service<D::Connection> {
+        self.service
     }
 
-    async fn end(&mut self, end: End, operation: &R::Operation) -> Result<(), Failure> {
-        let ended = match end {
-            End::Confirm => self.service.confirm(self.session.connection(), operation).await,
-            End::Cancel => self.service.cancel(self.session.connection(), operation).await,
-        };
-        ended.map_err(|error| self.session.failure(error))
+    async fn reserve(&mut self, batch: &[Member]) -> Result<Vec<Vote>, Failure> {
+        match self.service {
+            Service::Single(methods) | Service::Batched(methods) => {
+                let voted = methods.reserve(self.session.connection(), batch).await;
+                voted.map_err(|error| self.session.failure(error))
+            }
+            Service::Escrow(table) => table.reserve(self, batch).await,
+        }
+    }
+
+    async fn end(&mut self, end: End, batch: &[Member]) -> Result<(), Failure> {
+        match self.service {
+            Service::Single(methods) | Service::Batched(methods) => {
+                let ended = methods.end(self.session.connection(), end, batch).await;
+                ended.map_err(|error| self.session.failure(error))
+            }
+            Service::Escrow(table) => table.end(self, end, batch).await,
+        }
     }
 
     async fn separate_methods(&mut self) -> Result<(), Failure> {
-        let reset = self.session.reset.between_methods();
+        let reset = match self.service {
+            Service::Single(_) | Service::Batched(_) => self.session.reset.between_methods(),
+            Service::Escrow(_) => self.take_queued(),
+        };
         // The echo rules out lagging replies, which would make the next hold seem lost.
         run_with_echo(self.session, &reset)
             .await
@@ -83,7 +121,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Steps<R::Operation> for PostgresS
     }
 
     async fn commit_hold(&mut self, _: &NewHold<'_>, _: Claim) -> Result<(), Failure> {
-        commit_after_service(self.server, self.session, &hold_table::before_commit()).await
+        self.commit_hold_change().await
     }
 
     async fn lock_hold(&mut self, hold: &HoldId) -> Result<Option<StoredHold>, Failure> {
@@ -106,9 +144,7 @@ impl<R: Reservation<D::Connection>, D: Driver> Steps<R::Operation> for PostgresS
     async fn commit_release(&mut self, release: Release) -> Result<(), Failure> {
         let end = format!("{}; commit", commit_guard::RELEASE);
         match release {
-            Release::Cancelled => {
-                commit_after_service(self.server, self.session, &hold_table::before_commit()).await
-            }
+            Release::Cancelled => self.commit_hold_change().await,
             // The durability barrier needs a new transaction, in which the isolation level can still change.
             Release::Absent(ReleaseCause::Request) => {
                 let barrier = format!("{end}; begin read write; {}", marks::barrier());

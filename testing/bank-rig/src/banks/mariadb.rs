@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn, params};
-use unanimo_mariadb::{BoxError, ConnectError, MariaDb, Reservation, Reservations, Sql, Vote};
+use unanimo_mariadb::{
+    BatchEntry, BatchReservation, BoxError, ConnectError, MariaDb, Reservation, Reservations, Sql, Vote,
+};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
     BindingTable, Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
@@ -30,8 +32,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// waiting for the audit at the other bank.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
 const AUDIT_RETRY_INTERVAL: Duration = Duration::from_millis(5);
-
-const CONFIRM_LINGER: Duration = Duration::from_millis(10);
 
 const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
 const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
@@ -59,10 +59,13 @@ impl MariaDbBank {
                 connected => break connected?,
             }
         };
-        // Only one bank uses group commit, so that the audit can cover confirms with and without it.
-        let confirm_linger = (participant.name == BankName::North.participant()).then_some(CONFIRM_LINGER);
+        // Only one bank takes batches, so that the audit covers both kinds of service.
+        let reservations = match participant.name == BankName::North.participant() {
+            true => server.batch_reservation(Accounts),
+            false => server.reservation(Accounts),
+        };
         Ok(Self {
-            reservations: server.reservation(Accounts { confirm_linger }),
+            reservations,
             url: url.to_owned(),
             audits: Mutex::default(),
             audit_ended: Notify::new(),
@@ -210,9 +213,7 @@ impl ResourceManager for MariaDbBank {
 }
 
 /// The bank's operations on its tables.
-struct Accounts {
-    confirm_linger: Option<Duration>,
-}
+struct Accounts;
 
 impl Reservation for Accounts {
     /// A [`BankRequest`] in its own encoding.
@@ -223,58 +224,98 @@ impl Reservation for Accounts {
     }
 
     async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
-        match BankRequest::decode(operation)? {
-            BankRequest::Move(operation) => hold(sql, operation).await,
-            BankRequest::Check { account, at_least } => match available(sql, account).await? {
-                Some(available) if available >= at_least => Ok(Vote::ReadOnly),
-                _ => refuse(sql, account, at_least).await,
-            },
-            BankRequest::Audit { .. } => audit(sql).await,
-        }
+        let transaction = sql.transaction();
+        reserve(sql, transaction, operation).await
     }
 
     async fn confirm(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        let transaction = sql.transaction().to_string();
-        let BankRequest::Move(operation) = BankRequest::decode(operation)? else {
-            let insert = "insert into audits select audit, total_cents from gate where audit = ?";
-            sql.exec_drop(insert, (transaction,)).await?;
-            return open_gate(sql).await;
-        };
-        let amount = operation.amount().get();
-        for (account, change, held) in changes(operation) {
-            let pay = "update accounts set balance_cents = balance_cents + ?, held_cents = held_cents - ? where account = ?";
-            sql.exec_drop(pay, (change, held, account.to_string())).await?;
-        }
-        let [debited, credited] = [operation.debited(), operation.credited()]
-            .map(|account| account.map(|account| account.to_string()));
-        let insert = "insert into ledger values (?, ?, ?, ?)";
-        sql.exec_drop(insert, (&transaction, debited, credited, amount))
-            .await?;
-        forget_transfer(sql, transaction).await
-    }
-
-    fn confirm_linger(&self) -> Option<Duration> {
-        self.confirm_linger
+        let transaction = sql.transaction();
+        confirm(sql, transaction.to_string(), operation).await
     }
 
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        let BankRequest::Move(operation) = BankRequest::decode(operation)? else {
-            return open_gate(sql).await;
-        };
-        if let Some(account) = operation.debited() {
-            let free = "update accounts set held_cents = held_cents - ? where account = ?";
-            sql.exec_drop(free, (operation.amount().get(), account.to_string()))
-                .await?;
-        }
-        let transaction = sql.transaction().to_string();
-        forget_transfer(sql, transaction).await
+        let transaction = sql.transaction();
+        cancel(sql, transaction.to_string(), operation).await
     }
 }
 
+/// Locks accounts in any order, so that batches also deadlock, and their operations run again alone.
+impl BatchReservation<Sql> for Accounts {
+    type Operation = Vec<u8>;
+
+    fn read(operation: &[u8]) -> Result<Vec<u8>, BoxError> {
+        Ok(operation.to_vec())
+    }
+
+    async fn reserve(&self, sql: &mut Sql, batch: &[BatchEntry<Vec<u8>>]) -> Result<Vec<Vote>, BoxError> {
+        let mut votes = Vec::new();
+        for entry in batch {
+            votes.push(reserve(sql, entry.transaction, &entry.operation).await?);
+        }
+        Ok(votes)
+    }
+
+    async fn confirm(&self, sql: &mut Sql, batch: &[BatchEntry<Vec<u8>>]) -> Result<(), BoxError> {
+        for entry in batch {
+            confirm(sql, entry.transaction.to_string(), &entry.operation).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self, sql: &mut Sql, batch: &[BatchEntry<Vec<u8>>]) -> Result<(), BoxError> {
+        for entry in batch {
+            cancel(sql, entry.transaction.to_string(), &entry.operation).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn reserve(sql: &mut Sql, transaction: TransactionId, operation: &[u8]) -> Result<Vote, BoxError> {
+    match BankRequest::decode(operation)? {
+        BankRequest::Move(operation) => hold(sql, transaction, operation).await,
+        BankRequest::Check { account, at_least } => match available(sql, account).await? {
+            Some(available) if available >= at_least => Ok(Vote::ReadOnly),
+            _ => refuse(sql, account, at_least).await,
+        },
+        BankRequest::Audit { .. } => audit(sql, transaction.to_string()).await,
+    }
+}
+
+async fn confirm(sql: &mut Sql, transaction: String, operation: &[u8]) -> Result<(), BoxError> {
+    let BankRequest::Move(operation) = BankRequest::decode(operation)? else {
+        let insert = "insert into audits select audit, total_cents from gate where audit = ?";
+        sql.exec_drop(insert, (&transaction,)).await?;
+        return open_gate(sql, transaction).await;
+    };
+    let amount = operation.amount().get();
+    for (account, change, held) in changes(operation) {
+        let pay = "update accounts set balance_cents = balance_cents + ?, held_cents = held_cents - ? where account = ?";
+        sql.exec_drop(pay, (change, held, account.to_string())).await?;
+    }
+    let [debited, credited] =
+        [operation.debited(), operation.credited()].map(|account| account.map(|account| account.to_string()));
+    let insert = "insert into ledger values (?, ?, ?, ?)";
+    sql.exec_drop(insert, (&transaction, debited, credited, amount))
+        .await?;
+    forget_transfer(sql, transaction).await
+}
+
+async fn cancel(sql: &mut Sql, transaction: String, operation: &[u8]) -> Result<(), BoxError> {
+    let BankRequest::Move(operation) = BankRequest::decode(operation)? else {
+        return open_gate(sql, transaction).await;
+    };
+    if let Some(account) = operation.debited() {
+        let free = "update accounts set held_cents = held_cents - ? where account = ?";
+        sql.exec_drop(free, (operation.amount().get(), account.to_string()))
+            .await?;
+    }
+    forget_transfer(sql, transaction).await
+}
+
 /// Holds the amount of a debit, and blocks audits until the decision.
-async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
+async fn hold(sql: &mut Sql, transaction: TransactionId, operation: Operation) -> Result<Vote, BoxError> {
     let gate = "select audit is not null or coalesce(cut_until > now(3) and cut_ms <= ?, false) from gate lock in share mode";
-    let started = sql.transaction().timestamp().unix_ms();
+    let started = transaction.timestamp().unix_ms();
     if sql.exec_first(gate, (started,)).await? != Some(false) {
         return Ok(Vote::no(AUDIT_LOCK_BUSY));
     }
@@ -300,15 +341,14 @@ async fn hold(sql: &mut Sql, operation: Operation) -> Result<Vote, BoxError> {
             return Ok(Vote::no(Refusal::BalanceTooLarge { account, amount }.to_string()));
         }
     }
-    let transaction = sql.transaction().to_string();
-    sql.exec_drop("insert into transfers values (?)", (transaction,))
+    sql.exec_drop("insert into transfers values (?)", (transaction.to_string(),))
         .await?;
     Ok(Vote::Yes)
 }
 
 /// Reads the sum of all accounts if no transfer is prepared, and blocks new transfers until the audit's
 /// decision.
-async fn audit(sql: &mut Sql) -> Result<Vote, BoxError> {
+async fn audit(sql: &mut Sql, transaction: String) -> Result<Vote, BoxError> {
     let gate = "select audit from gate for update";
     let audit: Option<Option<String>> = sql.query_first(gate).await?;
     let open: Option<u64> = sql.query_first("select count(*) from transfers").await?;
@@ -320,13 +360,11 @@ async fn audit(sql: &mut Sql) -> Result<Vote, BoxError> {
     }
     let close =
         "update gate set audit = ?, total_cents = (select coalesce(sum(balance_cents), 0) from accounts)";
-    let transaction = sql.transaction().to_string();
     sql.exec_drop(close, (transaction,)).await?;
     Ok(Vote::Yes)
 }
 
-async fn open_gate(sql: &mut Sql) -> Result<(), BoxError> {
-    let transaction = sql.transaction().to_string();
+async fn open_gate(sql: &mut Sql, transaction: String) -> Result<(), BoxError> {
     let open = "update gate set audit = null, total_cents = null, cut_until = null where audit = ?";
     Ok(sql.exec_drop(open, (transaction,)).await?)
 }

@@ -76,7 +76,7 @@ fn a_killed_mariadb_or_mysql_loses_and_duplicates_nothing() {
 }
 
 #[test]
-fn a_killed_mariadb_with_group_commit_loses_and_duplicates_nothing() {
+fn a_killed_mariadb_with_batches_loses_and_duplicates_nothing() {
     let folder = TempDir::new().unwrap();
     kill_database("bank-north", "mariadb", folder.path(), &[]);
 }

@@ -2,15 +2,21 @@
 
 use unanimo_participant::{Bytes, ParticipantOptions};
 pub(crate) use unanimo_postgres::PostgresOptions as Options;
-use unanimo_postgres::Reservations;
+use unanimo_postgres::{BatchReservation, Escrow, EscrowError, Reservations};
 
+pub(crate) use crate::driver::{Connection, execute as run_statement};
 use crate::driver::{Driver, Postgres};
 use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect};
 
+pub(crate) type Manager<R> = Reservations<R, Driver>;
 pub(crate) type Holds = unanimo_postgres::Holds<Plans, Driver>;
 
 pub(crate) const NOW: &str = "now()";
 pub(crate) const RESERVATIONS: &str = "unanimo_reservations";
+/// Inserts a row into `updates` for each update of a row in `accounts`.
+pub(crate) const COUNT_UPDATES: &str = "create function count_update() returns trigger language plpgsql as \
+     $$ begin insert into updates values (1); return null; end $$; \
+     create trigger counted after update on accounts for each row execute function count_update()";
 pub(crate) const SHORT_SLEEP: &str = "select pg_sleep(0.05)";
 
 /// An operation with these statements for `reserve`, `confirm` and `cancel`.
@@ -35,6 +41,24 @@ pub(crate) async fn connect_reserving(
     let mut options = Options::new(url, participant);
     (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
     Postgres::connect_with(options).await.unwrap().reservation(Plans)
+}
+
+pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
+    options: Options,
+    service: R,
+) -> Manager<R> {
+    Postgres::connect_with(options)
+        .await
+        .unwrap()
+        .batch_reservation(service)
+}
+
+pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<Manager<Escrow>, EscrowError> {
+    Postgres::connect_with(options)
+        .await
+        .unwrap()
+        .escrow(escrow)
+        .await
 }
 
 /// An operation for a prepared transaction.
@@ -64,6 +88,15 @@ impl World {
     /// The resource manager of a newly started service with prepared transactions.
     pub(crate) async fn preparing_with(&self, options: Options) -> Postgres {
         self.start_with(options).await
+    }
+
+    /// The only value of a query.
+    pub(crate) async fn number(&self, query: &str) -> i64 {
+        let row = self
+            .client
+            .query_one(&format!("select ({query})::bigint"), &[])
+            .await;
+        row.unwrap().get(0)
     }
 
     pub(crate) async fn run(&self, statements: &str) {
