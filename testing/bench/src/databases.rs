@@ -29,6 +29,8 @@ pub enum BankKind {
     Prepared,
     /// A reservation for each payment, which is confirmed or cancelled after the decision.
     Reservations,
+    /// The library's escrow, which makes reservations in batches with its own SQL.
+    Escrow,
 }
 
 /// The settings of a bank and of its database adapter. `None` selects the default.
@@ -133,6 +135,7 @@ impl BankKind {
         match self {
             Self::Prepared => "prepared",
             Self::Reservations => "reservations",
+            Self::Escrow => "escrow",
         }
     }
 }

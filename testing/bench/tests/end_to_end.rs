@@ -4,8 +4,14 @@
 
 use std::path::Path;
 use std::process::{Command, Output};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 fn bench(data: &Path, arguments: &[&str]) -> Output {
+    // Two runs at a time: each takes all processors, and more would starve their leaders into elections.
+    static SLOTS: [Mutex<()>; 2] = [Mutex::new(()), Mutex::new(())];
+    static RUNS: AtomicUsize = AtomicUsize::new(0);
+    let _slot = SLOTS[RUNS.fetch_add(1, Ordering::Relaxed) % SLOTS.len()].lock();
     Command::new(env!("CARGO_BIN_EXE_bench"))
         .arg("--data")
         .arg(data)
@@ -184,13 +190,16 @@ fn banks_in_mariadb_are_compared_with_plain_statements() {
 }
 
 fn compare_with_sql(bank: &str) {
-    let rows = rows("prepared,reservations,forced-writes", &["--bank", bank]);
+    let rows = rows("prepared,reservations,escrow,forced-writes", &["--bank", bank]);
     let loads: Vec<_> = rows.iter().map(|row| row["load"].as_str().unwrap()).collect();
     let expected = [
         "prepared",
         "prepared",
         "reservations",
         "reservations",
+        "escrow",
+        "escrow",
+        "escrow",
         "forced-writes",
     ];
     assert_eq!(loads, expected);
@@ -217,6 +226,7 @@ fn a_load_that_does_not_apply_is_refused() {
     let data = folder();
     for (arguments, expected) in [
         ("--loads reservations --bank journal", "needs banks in a database"),
+        ("--loads overload --kind escrow", "needs banks with a handler"),
         ("--loads no-conflicts", "needs another build"),
         (
             "--only unanimo --kind reservations",

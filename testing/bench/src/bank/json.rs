@@ -51,4 +51,8 @@ impl ResourceManager for JsonBank {
     async fn restore(&self, id: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
         self.0.restore(id, redo).await
     }
+
+    fn waits_for_locks(&self) -> bool {
+        false
+    }
 }

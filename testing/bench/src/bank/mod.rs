@@ -23,9 +23,10 @@ mod service;
 mod serving;
 mod work;
 
+use bytes::Bytes;
 use reference_bank::{AccountId, BankName, Cents, Operation};
 use tonic::Status;
-use unanimo_postgres::{BoxError, Vote};
+use unanimo_postgres::{BoxError, Escrow, Vote};
 
 pub(crate) use json::JsonChange;
 pub(crate) use on_mariadb::MariaDbBank;
@@ -81,6 +82,21 @@ fn decode_change(bytes: &[u8]) -> Result<Operation, BoxError> {
         Operation::Transfer { .. } => Err("this bank takes only debits and credits".into()),
         change => Ok(change),
     }
+}
+
+/// The escrow of a bank in a database. It changes the same two tables as a plain statement.
+fn escrow() -> Escrow {
+    Escrow::new("accounts", "account", "balance").ledger("changes", ["id", "account", "amount"])
+}
+
+/// The operation of an escrow that adds `amount` to an account.
+pub(crate) fn to_escrow_operation(account: u32, amount: i64) -> Bytes {
+    let entry = if amount < 0 { "debit" } else { "credit" };
+    format!(
+        r#"{{"{entry}":{{"key":{account},"amount":{}}}}}"#,
+        amount.unsigned_abs()
+    )
+    .into()
 }
 
 /// The result of a call within an interactive transaction, which refuses with an error instead of a vote.

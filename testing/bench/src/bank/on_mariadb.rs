@@ -9,20 +9,25 @@ use unanimo_core::TransactionId;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{Conn, Error, Opts, OptsBuilder};
 use unanimo_mariadb::{
-    BoxError, ConnectError, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote, Xa,
+    BoxError, ConnectError, Escrow, MariaDb, MariaDbOptions, Reservation, Reservations, Sql, Vote, Xa,
 };
 use unanimo_participant::{Enlistment, ParticipantOptions};
 
 use super::plain_sql::{PlainConnection, PlainConnections, REFUSED, failed, not_interactive};
 use super::work::Work;
-use super::{account_and_amount, decode_change, to_operation, to_result};
+use super::{account_and_amount, decode_change, escrow, to_operation, to_result};
 use crate::databases::AdapterSettings;
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
-    create table accounts (account int unsigned primary key, balance bigint not null check (balance >= 0));
-    create table changes (id binary(16) primary key, account int unsigned not null, amount bigint not null);
-    create table postings like changes";
+    create table if not exists accounts (account int unsigned primary key, balance bigint not null check (balance >= 0));
+    create table if not exists changes (id binary(16) primary key, account int unsigned not null, amount bigint not null);
+    create table if not exists postings like changes";
+/// Replaces the accounts of [`SCHEMA`], so that only an escrow pays for its further columns.
+const ESCROW_ACCOUNTS: &str = "
+    create table if not exists accounts (
+        account int unsigned primary key, balance bigint not null check (balance >= 0),
+        pending_debits bigint not null default 0, pending_credits bigint not null default 0)";
 /// These servers cannot update and insert in one statement, except through a trigger. It is on a table of its
 /// own, because a reservation inserts into `changes` and updates the account in separate steps.
 const TRIGGER: &str = "
@@ -130,6 +135,20 @@ impl MariaDbBank {
         Ok((bank, server.reservation(reservation)))
     }
 
+    /// Connects a bank whose accounts are an escrow, and returns its resource manager, too. Creates the
+    /// tables, which the escrow checks.
+    pub(crate) async fn with_escrow(
+        url: &str,
+        participant: &ParticipantOptions,
+        adapter: AdapterSettings,
+    ) -> Result<(Self, Reservations<Escrow>), BoxError> {
+        let mut sql = Conn::connect(url).await?;
+        sql.query_drop(format!("{ESCROW_ACCOUNTS}; {SCHEMA}")).await?;
+        sql.disconnect().await?;
+        let (bank, server) = Self::connect(url, participant, adapter).await?;
+        Ok((bank, server.escrow(escrow()).await?))
+    }
+
     /// Connects a bank that makes each change in an XA transaction, and returns its resource manager, too.
     pub(crate) async fn with_xa(
         url: &str,
@@ -170,7 +189,10 @@ impl MariaDbBank {
         let rows: Vec<_> = (0..accounts)
             .map(|account| format!("({account}, {balance})"))
             .collect();
-        let insert = format!("insert into accounts values {}", rows.join(", "));
+        let insert = format!(
+            "insert into accounts (account, balance) values {}",
+            rows.join(", ")
+        );
         sql.query_drop(insert).await?;
         sql.disconnect().await
     }

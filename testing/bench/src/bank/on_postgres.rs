@@ -10,18 +10,23 @@ use unanimo_core::TransactionId;
 use unanimo_participant::{Enlistment, ParticipantOptions};
 use unanimo_postgres::tokio_postgres::{Client, Error, NoTls, Statement, connect};
 use unanimo_postgres::{
-    BoxError, ConnectError, Postgres, PostgresOptions, Reservation, Reservations, Sql, Vote,
+    BoxError, ConnectError, Escrow, Postgres, PostgresOptions, Reservation, Reservations, Sql, Vote,
 };
 
 use super::plain_sql::{PlainConnection, PlainConnections, REFUSED, failed, not_interactive};
 use super::work::Work;
-use super::{account_and_amount, decode_change, to_operation, to_result};
+use super::{account_and_amount, decode_change, escrow, to_operation, to_result};
 use crate::databases::{AdapterSettings, BankKind};
 use crate::wire::{self, bank_server};
 
 const SCHEMA: &str = "
-    create table accounts (account int primary key, balance bigint not null check (balance >= 0));
-    create table changes (id uuid primary key, account int not null, amount bigint not null)";
+    create table if not exists accounts (account int primary key, balance bigint not null check (balance >= 0));
+    create table if not exists changes (id uuid primary key, account int not null, amount bigint not null)";
+/// Replaces the accounts of [`SCHEMA`], so that only an escrow pays for its further columns.
+const ESCROW_ACCOUNTS: &str = "
+    create table if not exists accounts (
+        account int primary key, balance bigint not null check (balance >= 0),
+        pending_debits bigint not null default 0, pending_credits bigint not null default 0)";
 const UPDATE: &str = "update accounts set balance = balance + $2 where account = $1 and balance + $2 >= 0";
 const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
 /// Inserts no row if the account does not exist.
@@ -71,6 +76,15 @@ impl PostgresBank {
         self.postgres
             .clone()
             .reservation(AccountReservation(self.work.clone()))
+    }
+
+    /// The resource manager of a bank whose accounts are an escrow. Creates the tables, which it checks.
+    pub(crate) async fn escrow(&self) -> Result<Reservations<Escrow>, BoxError> {
+        let client = client(&self.plain.url).await?;
+        client
+            .batch_execute(&format!("{ESCROW_ACCOUNTS}; {SCHEMA}"))
+            .await?;
+        Ok(self.postgres.clone().escrow(escrow()).await?)
     }
 
     /// Creates the tables, and opens accounts with this balance.

@@ -84,6 +84,9 @@ pub enum ServingError {
     /// The MariaDB server cannot be used.
     #[error(transparent)]
     MariaDb(#[from] unanimo_mariadb::ConnectError),
+    /// The tables of an escrow cannot be created or used.
+    #[error("cannot set up the escrow: {0}")]
+    Escrow(unanimo_postgres::BoxError),
     /// The participant failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
@@ -112,6 +115,9 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
         let participant = match kind.unwrap_or(BankKind::Prepared) {
             BankKind::Prepared => Participant::start(options, bank.postgres.clone()).await?,
             BankKind::Reservations => Participant::start(options, bank.reservations()).await?,
+            BankKind::Escrow => {
+                Participant::start(options, bank.escrow().await.map_err(ServingError::Escrow)?).await?
+            }
         };
         return serve_with(listener, participant, bank, syncs).await;
     }
@@ -125,6 +131,11 @@ pub async fn serve(config: BankConfig) -> Result<(), ServingError> {
             }
             BankKind::Reservations => {
                 let (bank, manager) = MariaDbBank::with_reservations(url, &options, config.adapter).await?;
+                (bank, Participant::start_with(options, parts, manager).await?)
+            }
+            BankKind::Escrow => {
+                let connected = MariaDbBank::with_escrow(url, &options, config.adapter).await;
+                let (bank, manager) = connected.map_err(ServingError::Escrow)?;
                 (bank, Participant::start_with(options, parts, manager).await?)
             }
         };

@@ -18,6 +18,7 @@ use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConne
 use super::audit::Audit;
 use super::observer::{Observer, ObserverError};
 use super::world::{CLUSTER, ClusterSettings, LOAD, Role, Size, World, WorldError};
+use crate::databases::BankKind;
 use crate::figures::Slice;
 use crate::floor::time_fdatasync;
 use crate::load::{AccountRange, Pace, PayError, Payer, PaymentMode, TIMEOUT};
@@ -157,6 +158,7 @@ impl<'a> Testbed<'a> {
                 count: ACCOUNTS,
                 hot,
             },
+            is_escrow: settings.adapter.kind == Some(BankKind::Escrow),
             direct: None,
             has_key: false,
             timeout: TIMEOUT,

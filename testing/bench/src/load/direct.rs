@@ -108,6 +108,9 @@ impl DirectCalls {
                     request = request.header("idempotency-key", key);
                 }
                 let response = client.request(request.body(Full::from(body))?).await?;
+                if response.status() == http::StatusCode::TOO_MANY_REQUESTS {
+                    return Ok(PaymentResult::Refused);
+                }
                 let body = response.into_body().collect().await?.to_bytes();
                 match serde_json::from_slice(&body) {
                     Ok(Answer { outcome: "committed" }) => Ok(PaymentResult::Committed),

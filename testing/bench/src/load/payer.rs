@@ -16,7 +16,7 @@ use unanimo_core::{Decision, Operation, ParticipantId, TransactionId};
 use unanimo_proto::ErrorReason;
 
 use super::DirectCalls;
-use crate::bank::{JsonChange, to_operation};
+use crate::bank::{JsonChange, to_escrow_operation, to_operation};
 use crate::wire::bank_client::BankClient;
 use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
 
@@ -95,6 +95,8 @@ pub(crate) struct Payer {
     /// The participant id and the channel of each bank.
     pub(crate) banks: Vec<(ParticipantId, Channel)>,
     pub(crate) accounts: AccountRange,
+    /// Whether the banks take the operations of an escrow, instead of their own.
+    pub(crate) is_escrow: bool,
     /// If set, one-shot transactions bypass the client library.
     pub(crate) direct: Option<DirectCalls>,
     /// Whether each one-shot transaction of the client library has a random idempotency key.
@@ -149,8 +151,11 @@ impl Payer {
         }
         let mut branches = Vec::with_capacity(self.banks.len());
         for ((bank, _), (account, amount)) in self.banks.iter().zip(self.changes()) {
-            let operation = to_operation(account, amount).map_err(PayError::Invalid)?;
-            branches.push((bank.clone(), Operation::new(operation.encode())));
+            let operation = match self.is_escrow {
+                true => to_escrow_operation(account, amount),
+                false => to_operation(account, amount).map_err(PayError::Invalid)?.encode(),
+            };
+            branches.push((bank.clone(), Operation::new(operation)));
         }
         if self.has_key {
             return Box::pin(self.pay_under_key(branches)).await;
@@ -261,6 +266,7 @@ mod tests {
                     count: 5,
                     hot: true,
                 },
+                is_escrow: false,
                 direct: None,
                 has_key: false,
                 timeout: TIMEOUT,

@@ -38,6 +38,8 @@ pub enum Load {
     Prepared,
     /// Reservations one at a time, against plain statements.
     Reservations,
+    /// Escrow in batches, on 10,000 rows and on ten, against plain statements.
+    Escrow,
     /// Interactive transactions against plain changes.
     Interactive,
     /// Forced writes of a database for each promise.
@@ -72,6 +74,7 @@ impl Load {
             Self::Delay => "delay",
             Self::Prepared => "prepared",
             Self::Reservations => "reservations",
+            Self::Escrow => "escrow",
             Self::Interactive => "interactive",
             Self::ForcedWrites => "forced-writes",
             Self::NoConflicts => "no-conflicts",
@@ -90,6 +93,7 @@ impl Load {
             }
             Self::Prepared | Self::Interactive => BankKind::Prepared,
             Self::Reservations => BankKind::Reservations,
+            Self::Escrow => BankKind::Escrow,
             Self::ForcedWrites => of_single_point,
             Self::NoConflicts => chosen.unwrap_or(of_single_point),
         }
@@ -119,10 +123,13 @@ impl LoadPlan {
         Ok(selected)
     }
 
-    fn missing_for(&self, load: Load, storage: Storage, _kind: Option<BankKind>) -> Option<&'static str> {
+    fn missing_for(&self, load: Load, storage: Storage, kind: Option<BankKind>) -> Option<&'static str> {
         match load {
-            Load::Reservations | Load::ForcedWrites if storage == Storage::Journal => {
+            Load::Reservations | Load::Escrow | Load::ForcedWrites if storage == Storage::Journal => {
                 Some("banks in a database (--bank)")
+            }
+            Load::Overload if kind == Some(BankKind::Escrow) => {
+                Some("banks with a handler that can take time (--kind)")
             }
             Load::NoConflicts if self.against.is_none() => Some("another build (--against)"),
             _ => None,
@@ -160,7 +167,9 @@ impl LoadPlan {
             Load::Overload => overload::measure(settings, modes, timeout, duration / 2).await?,
             Load::DeadParticipant => dead_participant::measure(settings, modes, timeout, duration).await?,
             Load::Delay => delay::measure(settings, modes, turns.count).await?,
-            Load::Prepared | Load::Reservations => throughput::one_shot(settings, turns).await?,
+            Load::Prepared | Load::Reservations | Load::Escrow => {
+                throughput::one_shot(settings, turns).await?
+            }
             Load::Interactive => vec![throughput::interactive(settings, turns).await?],
             Load::ForcedWrites => {
                 let writes = count_promise_writes(settings).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::row::{Figure, label};
 use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
 use crate::figures::Slice;
-use crate::{ClusterSettings, Figures, Pace, PaymentMode, Ratio, Size, Turns};
+use crate::{BankKind, ClusterSettings, Figures, Pace, PaymentMode, Ratio, Size, Turns};
 
 /// Clients where payments seldom conflict.
 pub(super) const IN_FLIGHT: usize = 64;
@@ -28,7 +28,7 @@ pub(super) async fn contention(
     turns: Turns,
 ) -> Result<Vec<Figure>, TestbedError> {
     with_testbed(settings, Size::USUAL, false, async |testbed| {
-        use PaymentMode::{Baseline, Interactive, Ordered, Unanimo};
+        use PaymentMode::{Interactive, Ordered, Unanimo};
         let mut figures = Vec::new();
         testbed.may_starve = true;
         testbed.payer.accounts.count = 1;
@@ -45,20 +45,15 @@ pub(super) async fn contention(
                 others.map(|other| other.throughput_over(&ordered, "ten rows", "calls in a fixed order")),
             );
         } else {
-            let [plain, one_shot] = alternate(
-                testbed,
-                [Baseline, Unanimo].map(|mode| (mode, HOT_IN_FLIGHT)),
-                turns,
-            )
-            .await?;
-            figures.push(one_shot.throughput_over(&plain, "ten rows", "plain changes"));
+            figures.push(ten_rows_over_plain(testbed, turns).await?);
         }
         Ok(figures)
     })
     .await
 }
 
-/// One-shot transactions against plain changes: the throughput of many clients, and the latency of one.
+/// One-shot transactions against plain changes: the throughput of many clients, and the latency of one. An
+/// escrow is made for hot rows, so it is also measured on ten.
 pub(super) async fn one_shot(settings: &ClusterSettings, turns: Turns) -> Result<Vec<Figure>, TestbedError> {
     with_testbed(settings, Size::USUAL, false, async |testbed| {
         let variants = |clients| [PaymentMode::Baseline, PaymentMode::Unanimo].map(|mode| (mode, clients));
@@ -68,9 +63,20 @@ pub(super) async fn one_shot(settings: &ClusterSettings, turns: Turns) -> Result
         let name = "one-shot, one client: median latency over a plain change's";
         let latency = Figure::new(name, one_shot.ratio_to(&plain, Slice::median_us))
             .with("p50_ms", Figures::of(&one_shot.slices).latency_us.p50 / 1000.0);
-        Ok(vec![throughput, latency])
+        let mut figures = vec![throughput, latency];
+        if settings.adapter.kind == Some(BankKind::Escrow) {
+            figures.push(ten_rows_over_plain(testbed, turns).await?);
+        }
+        Ok(figures)
     })
     .await
+}
+
+async fn ten_rows_over_plain(testbed: &mut Testbed<'_>, turns: Turns) -> Result<Figure, Problem> {
+    testbed.payer.accounts.count = 10;
+    let variants = [PaymentMode::Baseline, PaymentMode::Unanimo].map(|mode| (mode, HOT_IN_FLIGHT));
+    let [plain, one_shot] = alternate(testbed, variants, turns).await?;
+    Ok(one_shot.throughput_over(&plain, "ten rows", "plain changes"))
 }
 
 /// Interactive transactions against plain changes.
