@@ -177,8 +177,17 @@ async fn a_cluster_that_fills_its_disk_recovers_by_expiry_again_and_again() {
         assert_eq!(reason_of(&refusal), Some(ErrorReason::DiskLow), "{refusal}");
         assert!(rounds >= 10, "the disk is low after {rounds} rounds");
         set_retention(&cluster, 1).await;
-        eventually("room for a new transaction, and a small reserve", async || {
-            submit(&cluster, &new_request(&member, "")).await.ok()?;
+        eventually("room for a new transaction", async || {
+            submit(&cluster, &new_request(&member, "")).await.ok()
+        })
+        .await;
+        // A node with room takes no early snapshots, and its last one may be from the middle of the expiry.
+        eventually("the small reserve of an empty table", async || {
+            let mut admin = cluster.admin(0).await;
+            admin
+                .take_snapshot(v1::TakeSnapshotRequest::default())
+                .await
+                .ok()?;
             let reserve = cluster.poll_status(0).await?.disk_reserve_bytes;
             // 48 MiB are the reserve of an empty node.
             (reserve < 49 << 20).then_some(())

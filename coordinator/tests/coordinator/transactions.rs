@@ -479,7 +479,7 @@ async fn without_a_quorum_a_node_reports_its_local_state() {
     // Without a leader, the list lacks the transactions that only a leader knows.
     let read_page = serve_page(vec![cluster.address(left)]).await;
     let data = eventually("the data of the page", async || read_page()).await;
-    assert_eq!(data["stuck_is_complete"], false, "{data}");
+    assert_eq!(data.get("stuck_count"), Some(&Value::Null), "{data}");
 
     let stuck = until_cause(&operator, t, "no_quorum").await;
     assert_eq!(stuck["known"]["decision"], "committed");

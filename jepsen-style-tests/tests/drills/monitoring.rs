@@ -262,7 +262,6 @@ async fn alerts_fire_for_each_fault_and_are_silent_without_one() {
     check_rules(&prometheus);
     check_dashboard(&prometheus).await;
 
-    disk.leave_free(7);
     processes.kill("node-1").unwrap();
     processes.kill("south").unwrap();
     let disk_full = format!("UnanimoDiskFull {}", targets[1]);
@@ -270,10 +269,12 @@ async fn alerts_fire_for_each_fault_and_are_silent_without_one() {
         "UnanimoNodeSilent 1",
         "UnanimoParticipantFailing bank-south",
         "UnanimoBranchInDoubt bank-north",
-        disk_full.as_str(),
     ];
     let recovered = async {
         until_fired(&prometheus, &expected).await;
+        // After the transfer has started, because a cluster with a low disk would refuse it.
+        disk.leave_free(7);
+        until_fired(&prometheus, &[&disk_full]).await;
         disk.leave_free(80);
         processes.start("node-1").unwrap();
         processes.start("south").unwrap();

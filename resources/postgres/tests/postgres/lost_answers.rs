@@ -38,13 +38,15 @@ async fn drop_first_commit_reply(world: &World) -> PostgresOptions {
 
 async fn forward(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<AtomicBool>) {
     let (mut request, mut answer) = ([0; 4096], [0; 4096]);
+    let mut has_reserved = false;
     loop {
         tokio::select! {
             read = client.read(&mut request) => {
                 let Ok(length @ 1..) = read else { return };
                 server.write_all(&request[..length]).await.unwrap();
                 let statement = String::from_utf8_lossy(&request[..length]);
-                let commits = statement.contains("unanimo_reservations") && statement.ends_with("; commit\0");
+                has_reserved |= statement.contains("execute unanimo_reserve (");
+                let commits = has_reserved && statement.ends_with("commit\0");
                 if commits && !has_lost.swap(true, Ordering::Relaxed) {
                     // The server replies only after the commit.
                     server.read_exact(&mut answer[..1]).await.unwrap();
@@ -90,7 +92,7 @@ async fn a_shared_promise_survives_a_lost_reply() {
 async fn a_cancelled_commit_leaves_nothing_after_an_abort() {
     async fn vote_and_abort(world: &World, manager: impl ResourceManager, operation: Bytes) {
         let cancel = "select count(pg_cancel_backend(pid)) > 0 from pg_stat_activity where state = 'active' and pid <> pg_backend_pid() \
-                      and query ~ 'prepare transaction|insert into unanimo_reservations' and clock_timestamp() > query_start + '30 ms'";
+                      and query ~ 'prepare transaction|execute unanimo_reserve ' and clock_timestamp() > query_start + '30 ms'";
         let mut cancelled = 0;
         // Repeated, because a cancellation may come too early or too late.
         for number in 1.. {
