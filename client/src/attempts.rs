@@ -28,6 +28,9 @@ const MIN_BACKOFF: Duration = Duration::from_millis(1);
 /// not conclusive, because several nodes may be behind the address.
 const REFUSALS_AT_ONE_ADDRESS: usize = 3;
 
+/// The longest pause to which the hints of repeated overloads grow.
+const MAX_OVERLOAD_PAUSE: Duration = Duration::from_secs(2);
+
 /// Makes calls, with retries and failover.
 #[derive(Clone)]
 pub(crate) struct Attempts {
@@ -110,6 +113,8 @@ struct RetryState<'a> {
     started: Instant,
     deadline: Instant,
     backoff: Duration,
+    /// The pause after the last overload.
+    overload_pause: Duration,
     reach: Reach,
     /// The nodes with which this call has had a TLS or certificate failure. Any other error clears the set.
     tls_failed: BTreeSet<usize>,
@@ -134,6 +139,7 @@ impl<'a> RetryState<'a> {
             started,
             deadline: started + timeout.min(MAX_TIMEOUT),
             backoff: attempts.options.first_pause.max(MIN_BACKOFF),
+            overload_pause: Duration::ZERO,
             reach: Reach::Unsent,
             tls_failed: BTreeSet::new(),
             tls_failures: 0,
@@ -228,7 +234,16 @@ impl<'a> RetryState<'a> {
     /// before the deadline.
     fn next_attempt(&mut self, error: &Status) -> Option<Instant> {
         // A retry-after hint of zero must not cause a busy loop.
-        let hint = unanimo_proto::retry_after(error).map(|hint| hint.max(self.options.first_pause));
+        let mut hint = unanimo_proto::retry_after(error).map(|hint| hint.max(self.options.first_pause));
+        if let Some(hint) = &mut hint
+            && unanimo_proto::reason_of(error) == Some(ErrorReason::Overloaded)
+        {
+            // Retries at a fixed interval would multiply the load of an overloaded cluster.
+            *hint = MAX_OVERLOAD_PAUSE
+                .min(self.overload_pause.saturating_mul(2))
+                .max(*hint);
+            self.overload_pause = *hint;
+        }
         let resume = Instant::now() + hint.unwrap_or(self.backoff).min(MAX_TIMEOUT);
         self.backoff = self.backoff.saturating_mul(2).min(self.options.longest_pause);
         (resume < self.deadline).then_some(resume)

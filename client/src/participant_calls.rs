@@ -1,4 +1,4 @@
-//! The calls that a participant makes to its cluster: inquiries and registrations.
+//! The calls that a participant makes to its cluster: inquiries, reports of lock waits, and registrations.
 //!
 //! They use the retries and the failover of a [`Client`], but only `unanimo-participant` makes them, so they
 //! are hidden from the documentation.
@@ -6,12 +6,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tonic::Request;
+use tonic::{Code, Request};
 use unanimo_core::access::SerialNumber;
+use unanimo_core::deadlock::LockWait;
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{ParticipantId, Position, TransactionId};
-use unanimo_proto::{Inquiry, InquiryAnswer, RegisterMessage, RegistrationReceipt, add_version, v1};
+use unanimo_proto::{
+    Inquiry, InquiryAnswer, RegisterMessage, RegistrationReceipt, add_version, transaction_from_wire, v1,
+};
 use unanimo_transport::check_size;
 
 use crate::messages::{check_cluster, malformed, too_large};
@@ -38,6 +41,36 @@ impl Client {
             check_cluster(self.cluster(), &reply.cluster)?;
             let answers: Result<Vec<_>, _> = reply.answers.into_iter().map(TryInto::try_into).collect();
             answers.map_err(malformed)
+        };
+        self.attempts
+            .retry_unary(timeout, request, call)
+            .await
+            .map_err(CallError::from)
+    }
+
+    /// Reports the lock waits of one process, and returns the victims of deadlocks among them.
+    #[doc(hidden)]
+    pub async fn report_waits(
+        &self,
+        (participant, process): (&ParticipantId, u64),
+        waits: &[LockWait],
+        timeout: Duration,
+    ) -> Result<Vec<TransactionId>, CallError> {
+        let request = v1::ReportWaitsRequest {
+            cluster: self.cluster().as_str().into(),
+            participant: participant.as_str().into(),
+            process,
+            waits: waits.iter().map(Into::into).collect(),
+        };
+        let call = async |mut node: NodeClient, request| {
+            let reply: v1::ReportWaitsReply = match node.report_waits(request).await {
+                // A node of an earlier version finds no deadlocks, and is no worse for other calls.
+                Err(error) if error.code() == Code::Unimplemented => return Ok(Vec::new()),
+                reply => reply?.into_inner(),
+            };
+            check_cluster(self.cluster(), &reply.cluster)?;
+            let victims = reply.victims.iter().map(|victim| transaction_from_wire(victim));
+            victims.collect::<Result<_, _>>().map_err(malformed)
         };
         self.attempts
             .retry_unary(timeout, request, call)

@@ -211,6 +211,13 @@ impl Coordinator for ScriptedCoordinator {
         Ok(Response::new(v1::GetRevocationsReply::default()))
     }
 
+    async fn report_waits(
+        &self,
+        _: Request<v1::ReportWaitsRequest>,
+    ) -> Result<Response<v1::ReportWaitsReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn inquire(&self, _: Request<v1::InquireRequest>) -> Result<Response<v1::InquireReply>, Status> {
         Err(Status::unimplemented(""))
     }

@@ -84,18 +84,21 @@
 //! ```
 //!
 //! Read [`transaction`] and [`table`] first, then [`branch`]. [`coordinator`] and [`participant`] have the
-//! rules that span transactions, and [`access`] says which caller may make which call. The rest is the values
-//! in messages and records, and a few parsers and formatters that all crates share.
+//! rules that span transactions, and [`access`] says which caller may make which call. [`admission`] and
+//! [`deadlock`] keep transactions out of each other's way. The rest is the values in messages and records, and
+//! a few parsers and formatters that all crates share.
 //!
 //! Timers, retries and storage are left to the drivers, and the isolation of transactions from each other to
 //! the resource managers.
 
 pub mod access;
+pub mod admission;
 pub mod attempt;
 mod backoff;
 pub mod branch;
 mod call_end;
 pub mod coordinator;
+pub mod deadlock;
 mod decision;
 mod hold;
 #[doc(hidden)]

@@ -59,6 +59,10 @@ pub enum Mutant {
     M46,
     M47,
     M48,
+    M49,
+    M50,
+    M51,
+    M52,
     F2,
     F4,
     F5,
@@ -94,7 +98,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 48] = [
+    pub const ALL: [Self; 52] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -143,6 +147,10 @@ impl Mutant {
         Self::M46,
         Self::M47,
         Self::M48,
+        Self::M49,
+        Self::M50,
+        Self::M51,
+        Self::M52,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -212,6 +220,10 @@ impl Mutant {
             Self::M46 => "a Prepared record lacks the result",
             Self::M47 => "a branch does not compare its work with a receipt that lists nested calls",
             Self::M48 => "an attempt starts while a member still holds the work of the previous one",
+            Self::M49 => "members that wait for locks are always asked at once",
+            Self::M50 => "a transaction does not wait for the head start of another",
+            Self::M51 => "a transaction commits without the members whose turn has not come",
+            Self::M52 => "every transaction of a deadlock is its victim",
             Self::F2 => "dead connections are not detected",
             Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",

@@ -10,10 +10,11 @@
 //!           the deadline         decision
 //! ```
 //!
-//! While it is *preparing*, it asks all members for their votes at once. When the last one has voted Yes or
-//! ReadOnly, it proposes Commit. After a No, at the deadline, or at the initiator's request, it proposes
-//! Abort. While it is *completing*, it delivers the decision until each member has acknowledged it. A member
-//! that voted ReadOnly has nothing to finish, and gets no decision.
+//! While it is *preparing*, it asks the members for their votes: at once, or [in turn](crate::admission) if
+//! they may deadlock. When the last one has voted Yes or ReadOnly, it proposes Commit. After a No, at the
+//! deadline, or at the initiator's request, it proposes Abort. While it is *completing*, it delivers the
+//! decision until each member has acknowledged it. A member that voted ReadOnly has nothing to finish, and
+//! gets no decision. One whose turn never came gets the Abort, because an earlier leader may have asked it.
 //!
 //! # R2: the decision is recorded before anybody hears of it
 //!
@@ -36,9 +37,12 @@
 //! One input leads backwards. If a member has restarted between its Yes and the recording of the Commit, the
 //! table refuses the proposal (R11), and the transaction returns to *preparing* to ask that member again.
 
+mod turns;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
+use self::turns::Turns;
 use crate::mutants::{self, Mutant};
 use crate::promise::PromiseReport;
 use crate::table::{Command, DecisionRecord, Proposal, Witness};
@@ -189,28 +193,47 @@ pub struct Transaction {
     applied: Members,
     /// The voters' reports about their promises, if a lost cluster may have decided the transaction.
     reports: Option<PromiseReports>,
+    turns: Turns,
     phase: TransactionPhase,
 }
 
 impl Transaction {
-    /// Starts a one-shot request, which sends the operations with the vote requests.
+    /// Starts a one-shot request, which sends the operations with the vote requests, to all members at once.
     pub fn submitted(
         id: TransactionId,
         request: &Request,
         deadline: Timestamp,
     ) -> (Self, Vec<TransactionEffect>) {
-        let effects = request
-            .branches()
-            .iter()
-            .map(|(participant, operation)| TransactionEffect::Prepare {
-                participant: participant.clone(),
-                operation: Some(operation.clone()),
-                receipt: None,
-            });
-        (
-            Self::preparing(id, request.hash(), request.members().clone(), deadline),
-            effects.collect(),
-        )
+        let mut transaction = Self::queued(id, request, Members::new(), deadline);
+        let effects = transaction.admit(&Members::new());
+        (transaction, effects)
+    }
+
+    /// Starts a one-shot request that asks no member until it is [admitted](Self::admit). If its deadline
+    /// comes first, the abort names the members in `awaited`.
+    pub fn queued(id: TransactionId, request: &Request, awaited: Members, deadline: Timestamp) -> Self {
+        Self {
+            turns: Turns::queued(request, awaited),
+            ..Self::preparing(id, request.hash(), request.members().clone(), deadline)
+        }
+    }
+
+    /// Sends the operations of a [queued](Self::queued) transaction, unless its voting phase has ended. The
+    /// members in `in_turn` get theirs one after the other, each after the vote of the one before.
+    pub fn admit(&mut self, in_turn: &Members) -> Vec<TransactionEffect> {
+        self.turns.begin(in_turn)
+    }
+
+    /// The members whose votes the transaction is waiting for. A member whose turn has not come is not among
+    /// them.
+    pub fn awaited(&self) -> Members {
+        let TransactionPhase::Preparing { tally, .. } = &self.phase else {
+            return Members::new();
+        };
+        let missing = tally.missing().into_iter();
+        missing
+            .filter(|member| !self.turns.is_postponed(member))
+            .collect()
     }
 
     /// Starts the commit of an interactive transaction, whose members have received their operations from the
@@ -259,6 +282,7 @@ impl Transaction {
             acknowledged_at: BTreeMap::new(),
             applied: Members::new(),
             reports: None,
+            turns: Turns::AllAsked,
             phase: TransactionPhase::Ended {
                 decision: decision.clone(),
             },
@@ -285,6 +309,7 @@ impl Transaction {
             acknowledged_at: BTreeMap::new(),
             applied: Members::new(),
             reports: None,
+            turns: Turns::AllAsked,
             phase,
         }
     }
@@ -403,11 +428,15 @@ impl Transaction {
         if let Some(reports) = &mut self.reports {
             reports.add(participant.clone(), report);
         }
+        let next_turn = self.turns.advance(&participant);
         if let Some(witness) = witness {
             self.witnesses.insert(participant, witness);
         }
         match tally.verdict() {
-            Verdict::Pending => Vec::new(),
+            Verdict::Pending if mutants::is_on(Mutant::M51) && next_turn.is_some() => {
+                self.decide(Decision::Commit, now)
+            }
+            Verdict::Pending => Vec::from_iter(next_turn),
             Verdict::Unanimous if mutants::is_on(Mutant::M29) && self.members.len() > 1 => {
                 self.decide(Decision::Abort(AbortReason::Requested), now)
             }
@@ -417,7 +446,9 @@ impl Transaction {
                 }
                 Ok(_) | Err(_) => self.decide(Decision::Commit, now),
             },
-            Verdict::Refused { .. } if self.reports.is_some() && tally.is_incomplete() => Vec::new(),
+            Verdict::Refused { .. } if self.reports.is_some() && tally.is_incomplete() => {
+                Vec::from_iter(next_turn)
+            }
             Verdict::Refused { .. } if self.is_committed_by_a_member() => self.decide(Decision::Commit, now),
             Verdict::Refused { participant, reason } => {
                 let reason = AbortReason::VotedNo { participant, reason };
@@ -435,7 +466,7 @@ impl Transaction {
                 let reason = match tally.verdict() {
                     Verdict::Refused { participant, reason } => AbortReason::VotedNo { participant, reason },
                     Verdict::Pending | Verdict::Unanimous => AbortReason::DeadlinePassed {
-                        missing: tally.missing(),
+                        missing: self.awaited(),
                     },
                 };
                 self.decide(Decision::Abort(reason), now)
@@ -472,6 +503,7 @@ impl Transaction {
             TransactionPhase::Preparing { tally, deadline } => (tally, deadline),
             phase => unreachable!("decide called outside the voting phase: {phase:?}"),
         };
+        self.turns = Turns::AllAsked;
         let unacknowledged = tally.decision_recipients();
         let results = match decision {
             Decision::Commit => tally.results().unwrap_or_default(),
@@ -552,6 +584,7 @@ impl Transaction {
     }
 
     fn adopt_record(&mut self, record: DecisionRecord) -> Vec<TransactionEffect> {
+        self.turns = Turns::AllAsked;
         if !record.is_for(self.request_hash) {
             // The id belongs to another request, so this request can never commit. The leader delivers no
             // Abort, because an Abort names only the id and would reach members that promised for the other

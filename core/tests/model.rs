@@ -13,8 +13,8 @@
 //! decision must have those of the runs that it rests on (`exhaustive/outputs.rs`).
 //!
 //! Attempts under an idempotency key have a model of their own, `exhaustive/attempts.rs`, and so have the
-//! calls of an interactive transaction, nested or not, `exhaustive/calls.rs`. Left out are Raft and
-//! durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
+//! calls of an interactive transaction, nested or not, `exhaustive/calls.rs`, and the order of locks,
+//! `exhaustive/locks.rs`. Left out are Raft and durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core
 //! --release --test model` explores the wide ones and prints how many states there are.
@@ -241,6 +241,14 @@ fn scopes() -> Vec<Scope> {
             },
             abort_requests,
         ),
+        Scope {
+            in_turn: true,
+            answers: ANY,
+            retries: true,
+            deadlines: true,
+            instant_sync: true,
+            ..leader_dies.renamed("members in turn, leader dies")
+        },
         Scope {
             notices: true,
             crashes: 1,

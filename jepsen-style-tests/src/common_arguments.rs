@@ -110,8 +110,8 @@ impl CommonArguments {
             ["all", "none"].contains(&asked.as_str()) || fitting.iter().any(|fault| fault.name() == asked)
         });
         // MariaDB then uses reservations, which allow one call for each transaction.
-        let is_supported =
-            ["bank", "keys", "register"].contains(&workload) || !self.databases.contains(&Product::Mariadb);
+        let is_supported = ["bank", "hot-rows", "keys", "overload", "register"].contains(&workload)
+            || !self.databases.contains(&Product::Mariadb);
         !self.databases.is_empty() && is_supported && seed % 2 == 1 && fits
     }
 

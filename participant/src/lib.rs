@@ -179,7 +179,7 @@ pub use participant::Participant;
 pub use resource_error::ResourceError;
 pub use resource_manager::{
     Binding, BindingTable, Durable, LockHolder, NotSetAside, Preparation, ResourceManager, SettleError,
-    Settlement, StuckBranch, StuckCall,
+    Settlement, StuckBranch, StuckCall, unless_deadlocked,
 };
 pub use server::{Endpoint, Enlistment, JoinLayer, JoinService};
 pub use spawn::ServerHandle;

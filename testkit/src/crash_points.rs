@@ -207,4 +207,8 @@ impl<M: ResourceManager> ResourceManager for WatchedManager<M> {
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
         self.manager.shared_journal()
     }
+
+    fn waits_for_locks(&self) -> bool {
+        self.manager.waits_for_locks()
+    }
 }

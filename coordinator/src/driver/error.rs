@@ -31,6 +31,11 @@ pub(crate) enum DriverError {
         bytes: usize,
         stalled: usize,
     },
+    /// A member has more work than it can do in time; nothing was started (R14).
+    #[error(
+        "participant {participant} is overloaded, and earlier transactions wait for it; nothing was started, retry"
+    )]
+    ParticipantOverloaded { participant: ParticipantId },
     /// Too many retried requests are waiting for the outcomes of active transactions (R14). The transactions
     /// themselves continue.
     #[error(

@@ -9,8 +9,9 @@
 //!
 //! 1. A request arrives in [`requests`]. If the table has its decision, that is the answer. If the
 //!    transaction is already running, the request joins it, so that a retry runs nothing twice (R12).
-//!    Otherwise the request takes a slot in [`transaction_usage`], or is refused as overload (R14).
-//! 2. A task of its own ([`transaction`]) asks all members for their votes, through [`participant_calls`]. It
+//!    Otherwise the request takes a slot in [`transaction_usage`], and waits in [`admission`] until its
+//!    members have room, or is refused as overload (R14).
+//! 2. A task of its own ([`transaction`]) asks the members for their votes, through [`participant_calls`]. It
 //!    repeats a failed call until the voting deadline, because an error is not a No.
 //! 3. The task proposes the decision. The proposer in [`state`] batches it with those of other transactions
 //!    into one Raft entry. The task then obeys what the table has recorded, which may be an earlier decision
@@ -41,6 +42,7 @@
 //! Left out: the driver neither checks callers nor forwards calls. It returns [`DriverError::NotLeader`], and
 //! [`service`](crate::service) does the rest.
 
+mod admission;
 mod audit;
 mod backups;
 mod cluster_settings;
@@ -102,6 +104,7 @@ struct RequestState {
     pending_registrations: PendingRegistrations,
     successions: successions::Successions,
     in_doubt: InDoubtTransactions,
+    lock_waits: requests::LockWaits,
     versions: ParticipantVersions,
     backups: Backups,
     auditor: Auditor,
@@ -131,6 +134,7 @@ impl Driver {
             pending_registrations: PendingRegistrations::default(),
             successions: successions::Successions::new(),
             in_doubt: InDoubtTransactions::default(),
+            lock_waits: requests::LockWaits::new(),
             versions: ParticipantVersions::default(),
             backups: Backups::default(),
             auditor: Auditor::new(),

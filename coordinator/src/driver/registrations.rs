@@ -85,6 +85,7 @@ impl Driver {
                 self.shared
                     .participants
                     .drop_stale_connections(&participant, &offered.addresses);
+                self.shared.gate.note_registration(&participant);
                 tracing::info!(%participant, address = %offered.addresses, generation = %offered.witness.generation, "registered");
                 Ok(None)
             }

@@ -45,6 +45,7 @@ pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Dur
         shared.initialize_settings(term).await;
         tracing::info!(term, "leading");
         shared.participants.take_over();
+        shared.gate.open(&shared);
         shared.leader.become_ready(term);
         drop(shared);
         // Cancel safe: retention may stop at any point.
@@ -55,6 +56,7 @@ pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Dur
         }
         let Some(shared) = weak.upgrade() else { return };
         shared.leader.step_down();
+        shared.gate.close();
         shared.participants.hand_over();
         tracing::info!(term, "leadership lost");
     }

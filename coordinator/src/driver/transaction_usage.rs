@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::DriverError;
+use super::admission::Place;
 use crate::config::{LimitsConfig, LiveLimits};
 
 /// The limits in force, and the current usage by active transactions.
@@ -105,6 +106,7 @@ impl TransactionUsage {
             usage: Arc::clone(self),
             bytes: operation_bytes,
             is_stalled: false,
+            place: None,
         })
     }
 
@@ -135,6 +137,8 @@ pub(crate) struct InFlightSlot {
     bytes: usize,
     /// Whether the transaction counts as stalled.
     is_stalled: bool,
+    /// The place of a one-shot transaction at its members.
+    pub(super) place: Option<Place>,
 }
 
 impl InFlightSlot {

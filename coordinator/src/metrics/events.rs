@@ -24,17 +24,19 @@ pub(crate) enum Call {
     Abort,
     GetOutcome,
     Inquire,
+    ReportWaits,
     Register,
 }
 
 impl Call {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Submit,
         Self::Begin,
         Self::Commit,
         Self::Abort,
         Self::GetOutcome,
         Self::Inquire,
+        Self::ReportWaits,
         Self::Register,
     ];
 
@@ -46,6 +48,7 @@ impl Call {
             Self::Abort => "abort",
             Self::GetOutcome => "get_outcome",
             Self::Inquire => "inquire",
+            Self::ReportWaits => "report_waits",
             Self::Register => "register",
         }
     }

@@ -132,14 +132,19 @@ async fn too_many_transactions_are_refused_with_a_hint_and_start_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_in_flight_are_bounded_in_bytes_too() {
     let cluster = TestCluster::start_with(1, "[limits]\nin_flight_mib = 4\n").await;
-    let a = TestParticipant::start(&cluster, "a").await;
-    a.change(|a| a.vote = None);
+    // Several participants, because the leader admits only some transactions to each.
+    let members =
+        futures::future::join_all(["a", "b", "c"].map(|name| TestParticipant::start(&cluster, name))).await;
+    members
+        .iter()
+        .for_each(|member| member.change(|now| now.vote = None));
+    let a = members[0].clone();
     // Operations of the maximum size, of which 85 fit into 4 MiB.
     let large = "x".repeat(48 * 1024);
     let client = cluster.coordinator(0).await;
     let mut held = Vec::new();
-    for _ in 0..85 {
-        let request = submit_request(new_transaction(), &[(&a, &large)]);
+    for member in members.iter().cycle().take(85) {
+        let request = submit_request(new_transaction(), &[(member, &large)]);
         held.push(submit_until_decided(&client, request));
     }
     eventually("all transactions are in flight", async || {
@@ -161,7 +166,9 @@ async fn operations_in_flight_are_bounded_in_bytes_too() {
             .filter(|status| status.in_flight == 86)
     })
     .await;
-    a.change(|a| a.vote = Some(unanimo_core::Vote::Yes));
+    members
+        .iter()
+        .for_each(|member| member.change(|now| now.vote = Some(unanimo_core::Vote::Yes)));
     for answer in held {
         answer.await.unwrap();
     }

@@ -5,6 +5,7 @@
 // The test runner starts tests in the order of their names. The next two modules have the longest tests, so
 // their names are chosen to sort first.
 mod abandoned_connections;
+mod admission;
 mod another_language;
 mod answers;
 mod applied;

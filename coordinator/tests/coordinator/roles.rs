@@ -112,6 +112,12 @@ fn message(call: Call, cluster: &TestCluster, node: u64, bank: &TestParticipant)
             inquiries: Vec::new(),
         }
         .encode_to_vec(),
+        Call::ReportWaits => v1::ReportWaitsRequest {
+            cluster: name,
+            participant,
+            ..Default::default()
+        }
+        .encode_to_vec(),
         Call::AddNode => v1::AddNodeRequest {
             cluster: name,
             node,

@@ -45,6 +45,8 @@ calls! {
     Register "/unanimo.v1.Coordinator/Register",
     /// Asks for the decisions of branches in doubt.
     Inquire "/unanimo.v1.Coordinator/Inquire",
+    /// Reports operations that wait for locks.
+    ReportWaits "/unanimo.v1.Coordinator/ReportWaits",
     /// The state of a node.
     GetStatus "/unanimo.v1.Admin/GetStatus",
     /// Adds a node, or corrects its address.

@@ -56,7 +56,7 @@ impl Call {
             Self::GetOutcome => [Never, Never, Always, Always],
             // `unanimo status` also runs with the certificate of a node.
             Self::GetRevocations => [Always, Never, Always, Always],
-            Self::Register | Self::Inquire => [Never, Own, Never, Never],
+            Self::Register | Self::Inquire | Self::ReportWaits => [Never, Own, Never, Never],
             // Nodes make these calls to read each other's clocks, to find the leader, and to collect the data
             // of the web page.
             Self::GetStatus | Self::GetTransactions => [Always, Never, Never, Always],
@@ -223,7 +223,7 @@ mod tests {
     }
 
     /// Each call with the roles that may make it. `~` stands for `Access::Own`.
-    const CALLERS: [(Call, &str); 32] = [
+    const CALLERS: [(Call, &str); 33] = [
         (Call::Submit, "~client"),
         (Call::Begin, "client"),
         (Call::Commit, "~client"),
@@ -233,6 +233,7 @@ mod tests {
         (Call::GetRevocations, "node client operator"),
         (Call::Register, "~participant"),
         (Call::Inquire, "~participant"),
+        (Call::ReportWaits, "~participant"),
         (Call::GetStatus, "node operator"),
         (Call::AddNode, "~node operator"),
         (Call::RemoveNode, "operator"),

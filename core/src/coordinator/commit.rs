@@ -70,7 +70,15 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
-    /// Starts the transaction.
+    /// The operations of a one-shot transaction.
+    pub fn operations(&self) -> Option<&'a Request> {
+        match self.work {
+            CommitWork::OneShot(request) => Some(request),
+            CommitWork::Interactive(..) => None,
+        }
+    }
+
+    /// Starts the transaction, and asks all members at once.
     pub fn start(&self, deadline: Timestamp) -> (Transaction, Vec<TransactionEffect>) {
         match self.work {
             CommitWork::OneShot(request) => Transaction::submitted(self.transaction, request, deadline),

@@ -135,6 +135,13 @@ impl State {
                     running.conflicting_requests.insert(request);
                 }
                 Some(_) => {}
+                None if model.scope.in_turn => {
+                    let operations = model.names.request(request);
+                    let mut run =
+                        Transaction::queued(asked.transaction, operations, Members::new(), DEADLINE);
+                    let effects = run.admit(operations.members());
+                    self.start(model, node, (run, effects), model.members_of(request));
+                }
                 None => self.start(model, node, asked.start(DEADLINE), model.members_of(request)),
             },
             Ok(CommitStep::ReadBarrier) => unreachable!("the model's nodes have applied every entry"),

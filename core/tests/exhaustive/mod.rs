@@ -11,6 +11,7 @@ mod administrator;
 mod attempts;
 mod calls;
 mod coordinator;
+mod locks;
 mod message;
 mod names;
 mod outputs;

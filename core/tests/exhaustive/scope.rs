@@ -26,6 +26,8 @@ pub(crate) struct Scope {
     pub(crate) late_votes: bool,
     /// Whether all transactions need the same resource, so that its holder blocks the others.
     pub(crate) contended: bool,
+    /// Whether the members of a request get their operations in turn.
+    pub(crate) in_turn: bool,
     /// Whether participants sync records and apply decisions within the step that causes them, so that a
     /// crash loses no records.
     pub(crate) instant_sync: bool,
@@ -72,6 +74,7 @@ impl Scope {
             answers: &[MemberVote::Yes],
             late_votes: false,
             contended: false,
+            in_turn: false,
             instant_sync: false,
             crashes: 0,
             lost_processes: 0,

@@ -93,6 +93,11 @@ impl ResourceManager for Bank {
         }
         Ok(())
     }
+
+    /// Optional: a hold is granted or refused at once, so this bank takes no part in a deadlock.
+    fn waits_for_locks(&self) -> bool {
+        false
+    }
 }
 
 impl Bank {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::Case;
 use crate::history::{Action, Answer, CLIENT_CANCELLED, Call, Event, Kind, REFUSED_LATER, Step, Tx};
-use crate::store::LOCKED;
+use crate::store::is_lock_conflict;
 
 /// Every transaction in the history, with its evidence.
 pub(super) struct Transactions<'a> {
@@ -76,10 +76,10 @@ impl<'a> Attempt<'a> {
     pub(super) fn had_lock_conflict(&self) -> bool {
         let Some(event) = self.completed else { return false };
         let aborted = match &event.answer {
-            Some(Answer::Aborted(reason)) => reason.contains(LOCKED),
+            Some(Answer::Aborted(reason)) => is_lock_conflict(reason),
             Some(Answer::Committed | Answer::Undecided | Answer::Expired) | None => false,
         };
-        aborted || event.error.as_deref().is_some_and(|error| error.contains(LOCKED))
+        aborted || event.error.as_deref().is_some_and(is_lock_conflict)
     }
 
     /// Whether a second node refused the operation after the first node had not answered. The outcome of the

@@ -93,6 +93,9 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M48 => vec![model()],
         // A vote has to be requested again after the participant's restart, as a new leader does.
         Mutant::M46 => vec![keys("kill-all"), model()],
+        // A deadlock ends with an abort, which the checkers accept.
+        Mutant::M49 | Mutant::M50 | Mutant::M52 => vec![Detector::test("unanimo-core", "model", "locks::")],
+        Mutant::M51 => vec![model()],
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
         Mutant::F2 | Mutant::F4 | Mutant::F5 | Mutant::F7 => Vec::new(),
         Mutant::F6 => vec![Detector::run("booking", "kill-participant")],

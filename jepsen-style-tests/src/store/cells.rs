@@ -27,6 +27,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 const LOCK_TIMEOUT_OF_YOUNGER: Duration = Duration::from_millis(200);
 /// The reason in a No vote after a lock timeout.
 pub(crate) const LOCKED: &str = "a cell is locked by another transaction";
+
+/// Whether a reason or an error reports a lock conflict: a store's own, or a deadlock that the leader has found.
+pub(crate) fn is_lock_conflict(text: &str) -> bool {
+    text.contains(LOCKED) || text.contains("busy: deadlock")
+}
 /// Entries in one page of a listing.
 const PAGE: usize = 500;
 /// Key prefixes of cells and effects in the table.

@@ -26,7 +26,7 @@ mod steps;
 mod tap;
 
 pub use cells::{Cells, CellsError};
-pub(crate) use cells::{DECISION_TIME, LOCKED};
+pub(crate) use cells::{DECISION_TIME, LOCKED, is_lock_conflict};
 pub(crate) use process::CELLS;
 pub use process::{StoreConfig, StoreError, run};
 pub(crate) use run::{ON_PURPOSE, encode_steps};

@@ -105,6 +105,10 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
             start: AtomicU32::new(0),
         }))
     }
+
+    fn waits_for_locks(&self) -> bool {
+        self.manager.waits_for_locks()
+    }
 }
 
 /// Copies the promises of a shared journal to the reply log, because the journal deletes their rows before

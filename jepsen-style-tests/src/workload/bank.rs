@@ -85,7 +85,7 @@ impl Work for BankClient {
 }
 
 /// Reads all accounts in one transaction.
-fn audit(layout: Layout) -> Call {
+pub(super) fn audit(layout: Layout) -> Call {
     let read = money::accounts(layout).map(money::read);
     money::transact(Style::Interactive, read.collect())
 }

@@ -2,7 +2,8 @@
 //!
 //! A [`Workload`] chooses operations so that a certain kind of bug leaves a trace: `bank` and `booking` keep
 //! a total constant, `append` reveals the order of transactions, `register` races queries against a decision,
-//! and `keys` repeats requests. All of them work on the cells of the [store](crate::store).
+//! `keys` repeats requests, and `hot-rows` and `overload` make transactions wait. All of them work on the cells
+//! of the [store](crate::store).
 //!
 //! A workload does no IO. Each client has a [`Work`], which returns the next [`Request`] and is told the
 //! answer. The [`Executor`] sends the request through the client library, and records it in the
@@ -13,6 +14,7 @@ mod append;
 mod attempts;
 mod bank;
 mod booking;
+mod contention;
 mod executor;
 mod interactive;
 mod keys;
@@ -69,7 +71,9 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(append::AppendWorkload::default()),
         Box::new(bank::Bank),
         Box::new(booking::Booking),
+        Box::new(contention::HOT_ROWS),
         Box::new(keys::KeysWorkload),
+        Box::new(contention::OVERLOAD),
         Box::new(register::RegisterWorkload::default()),
     ]
 }

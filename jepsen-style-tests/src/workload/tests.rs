@@ -98,11 +98,13 @@ fn count_crashes(client_requests: &[&ClientRequest]) -> [usize; 3] {
 #[test]
 fn operations_depend_on_the_seed() {
     // A new workload for each draw, because clients share state within a run.
-    let make: [fn() -> Box<dyn Workload>; 5] = [
+    let make: [fn() -> Box<dyn Workload>; 7] = [
         || Box::new(AppendWorkload::default()),
         || Box::new(Bank),
         || Box::new(Booking),
+        || Box::new(super::contention::HOT_ROWS),
         || Box::new(KeysWorkload),
+        || Box::new(super::contention::OVERLOAD),
         || Box::new(registers()),
     ];
     let names: Vec<_> = make.iter().map(|make| make().name()).collect();

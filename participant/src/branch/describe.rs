@@ -62,7 +62,10 @@ fn state_of(entry: &Entry) -> State {
 fn to_wire(holder: LockHolder) -> v1::LockHolder {
     let holder = match holder {
         LockHolder::Transaction(transaction) => Holder::Transaction(transaction.into()),
-        LockHolder::Other(text) => Holder::Other(text),
+        LockHolder::Other(text)
+        | LockHolder::Elsewhere {
+            description: text, ..
+        } => Holder::Other(text),
     };
     v1::LockHolder { holder: Some(holder) }
 }

@@ -39,7 +39,7 @@ use crate::ParticipantOptions;
 use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
 use crate::resource_manager::{
-    CallSupervisor, EndedTransactions, PendingSync, PromiseRestorer, ResourceCalls, StuckBranches,
+    CallSupervisor, EndedTransactions, LockWaits, PendingSync, PromiseRestorer, ResourceCalls, StuckBranches,
 };
 use crate::statistics::Counters;
 
@@ -66,6 +66,7 @@ pub(crate) struct Dependencies {
     pub(crate) restorer: Arc<PromiseRestorer>,
     pub(crate) stuck: Arc<StuckBranches>,
     pub(crate) ended: Arc<EndedTransactions>,
+    pub(crate) lock_waits: Arc<LockWaits>,
     pub(crate) pending_sync: Arc<PendingSync>,
     pub(crate) in_doubt: Arc<BranchesInDoubt>,
     pub(crate) lifecycle: Arc<Lifecycle>,

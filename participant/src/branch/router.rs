@@ -85,6 +85,10 @@ impl MessageRouter {
         self.set_aside.settle_delivered(transaction, decision).await
     }
 
+    pub(crate) fn waits_for_locks(&self) -> bool {
+        self.calls.waits_for_locks()
+    }
+
     /// The state of a branch in this process.
     pub(crate) async fn describe(&self, transaction: TransactionId) -> v1::BranchStatus {
         describe(&self.branches, &self.calls, &self.stuck, transaction).await

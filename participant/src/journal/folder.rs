@@ -64,7 +64,11 @@ impl BranchJournal for FolderJournal {
         _: PrepareRequest,
     ) -> Call<'_, Resolution> {
         Box::pin(async move {
-            match self.calls.prepare(transaction, &operation).await? {
+            let prepared = match self.binding {
+                Some(_) => self.calls.prepare_despite_outage(transaction, &operation).await,
+                None => self.calls.prepare(transaction, &operation).await,
+            };
+            match prepared? {
                 // Votes in the same call, which saves one step of the state machine.
                 Resolution::Yes { redo, result } => self.checked_vote(transaction, redo, result).await,
                 without_holds => Some(without_holds),

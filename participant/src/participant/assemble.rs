@@ -28,6 +28,7 @@ use crate::branch::{
     BranchRecovery, Branches, BranchesInDoubt, CommitSyncer, DatabaseCheck, Dependencies, MessageRouter,
     PromiseCheck, SetAsideBranches, SharedBranches,
 };
+use crate::coordinator_client::WaitReporter;
 use crate::heartbeats::Heartbeats;
 use crate::journal::{BranchJournal, DatabaseJournal, FolderJournal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_supervised};
@@ -319,6 +320,7 @@ impl Assembly {
             restorer: manager.restorer,
             stuck: manager.stuck,
             ended: manager.ended,
+            lock_waits: Arc::default(),
             pending_sync: Arc::new(PendingSync::new(options.in_flight)),
             in_doubt: Arc::new(BranchesInDoubt::new(options.inquiry_after)),
             lifecycle: Arc::clone(&self.lifecycle),
@@ -340,6 +342,10 @@ impl Assembly {
         let commit_syncer = Arc::new(CommitSyncer::new(&branches, &dependencies));
         spawn_tasks(&branches, &dependencies);
         spawn_supervised(&self.lifecycle, Arc::clone(&commit_syncer).run());
+        spawn_supervised(
+            &self.lifecycle,
+            WaitReporter::new(&self.client, &dependencies).run(),
+        );
         self.spawn_observer(&branches, &dependencies);
         let (check, write) = match &backend {
             Backend::Folder(FolderBackend { binding: None, .. }) => (DatabaseCheck::None, ProbeWrite::None),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use unanimo_core::deadlock::Tag;
 use unanimo_core::{Output, Reason, TransactionId};
 
 use super::binding::BindingTable;
@@ -119,6 +120,9 @@ pub enum Durable {
 pub enum LockHolder {
     /// A transaction of the same cluster.
     Transaction(TransactionId),
+    /// A transaction in another process, of whose id the database shows only a part.
+    #[doc(hidden)]
+    Elsewhere { tag: Tag, description: String },
     /// Any other holder, such as a database session, described for an operator.
     Other(String),
 }
@@ -153,8 +157,12 @@ pub enum LockHolder {
 /// # Waiting for locks
 ///
 /// `prepare`, `extend` and `vote` have to return within a bounded time. A call that waits for the locks of
-/// another transaction needs a timeout, for example half a second, and then answers `No`. Two transactions
-/// may deadlock across two services, where no database detects it.
+/// another transaction needs a timeout, for example half a second, and then answers `No`.
+///
+/// One-shot transactions do not deadlock across services, because the leader asks those that
+/// [wait for locks](Self::waits_for_locks) in a fixed order. Interactive ones may. To end such a deadlock early,
+/// and with one abort, wait inside [`unless_deadlocked`](crate::unless_deadlocked), and implement
+/// [`lock_holders`](Self::lock_holders). The database adapters do both.
 ///
 /// The participant does not cancel such a call, even when its transaction is aborted or its deadline has
 /// passed: work that the call has begun on another thread or in a database would continue, and take its holds
@@ -261,8 +269,9 @@ pub trait ResourceManager: Send + Sync + 'static {
     /// # Errors
     ///
     /// After `Unavailable`, or a panic, [`abort`](Self::abort) is called and the branch votes No. With a
-    /// [shared journal](Self::shared_journal), the participant retries the `prepare` of a one-shot
-    /// transaction after `Unavailable` until the voting deadline, and calls `abort` before each retry.
+    /// [shared journal](Self::shared_journal) or a [binding table](Self::binding_table), the participant
+    /// retries the `prepare` of a one-shot transaction after `Unavailable` until the voting deadline, and calls
+    /// `abort` before each retry.
     fn prepare(
         &self,
         transaction: TransactionId,
@@ -448,8 +457,8 @@ pub trait ResourceManager: Send + Sync + 'static {
     }
 
     /// The holders of the locks that block the running `prepare`, `extend` or `vote` of a transaction. Called
-    /// only for `unanimo why`, concurrently with the running call. A resource manager that wraps another one
-    /// has to forward this call.
+    /// for `unanimo why` and to [find deadlocks](crate::unless_deadlocked), concurrently with the running call.
+    /// A resource manager that wraps another one has to forward this call.
     ///
     /// The default implementation reports no holder.
     ///
@@ -462,6 +471,13 @@ pub trait ResourceManager: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<LockHolder>, ResourceError>> + Send {
         let _ = transaction;
         ready(Ok(Vec::new()))
+    }
+
+    /// Whether an operation may wait until another transaction is decided, as for a row lock. While other
+    /// transactions run, the leader asks such members one after the other, so that they cannot deadlock. A
+    /// resource manager that only grants or refuses holds returns false, and is asked at once.
+    fn waits_for_locks(&self) -> bool {
+        true
     }
 
     /// The table that binds the database of this resource manager to a data folder, so that a start on a

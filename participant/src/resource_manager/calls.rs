@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::time::timeout;
+use unanimo_core::deadlock::MAX_HOLDERS;
 use unanimo_core::{Cause, Operation, Reason, Resolution, TransactionId};
 
 use super::any_resource_manager::AnyResourceManager;
+use super::call_scope::CallScope;
 use super::restore::PromiseRestorer;
 use super::stuck::{Release, StuckBranches, StuckCall};
 use super::supervisor::{CallFailure, CallSupervisor, error_text};
@@ -20,8 +22,6 @@ use crate::{Durable, LockHolder, ResourceError, Settlement};
 
 /// The timeout is short, because an operator waits for the answer.
 const LOCK_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum number of reported holders.
-const MAX_LOCK_HOLDERS: usize = 16;
 
 const READ_ONLY_AFTER_RESULT: &str = "the resource manager gave a result, and then voted ReadOnly: a result needs a promise, so `vote` has \
                                       to answer Yes";
@@ -95,6 +95,29 @@ impl ResourceCalls {
                 Resolution::No { reason }
             }
         })
+    }
+
+    /// As [`prepare`](Self::prepare), but retries while the resource manager is unavailable, until the
+    /// branch's deadline, so that a restart of its database aborts nothing.
+    pub(crate) async fn prepare_despite_outage(
+        &self,
+        transaction: TransactionId,
+        operation: &Operation,
+    ) -> Option<Resolution> {
+        let mut backoff = self.supervisor.backoff();
+        loop {
+            let reason = match self.try_prepare(transaction, operation).await? {
+                PrepareAttempt::Conclusive(resolution) => return Some(resolution),
+                PrepareAttempt::UncheckedNo { reason } => return Some(Resolution::No { reason }),
+                PrepareAttempt::Retryable { reason } => reason,
+            };
+            // Gives up before the deadline, so that the initiator hears the reason.
+            let delay = self.supervisor.next_delay(&mut backoff);
+            if CallScope::remaining() <= 2 * delay {
+                return Some(Resolution::No { reason });
+            }
+            self.supervisor.wait(delay).await?;
+        }
     }
 
     /// As [`prepare`](Self::prepare), and also returns whether a No is conclusive.
@@ -462,6 +485,10 @@ impl ResourceCalls {
         }
     }
 
+    pub(crate) fn waits_for_locks(&self) -> bool {
+        self.manager.waits_for_locks()
+    }
+
     /// Asks the resource manager for the holders of the locks that a transaction's running call waits for.
     /// Empty after an error or the timeout.
     pub(crate) async fn lock_holders(&self, transaction: TransactionId) -> Vec<LockHolder> {
@@ -474,7 +501,7 @@ impl ResourceCalls {
             Ok(Ok(holders)) => holders,
             Ok(Err(_)) | Err(_) => Vec::new(),
         };
-        holders.truncate(MAX_LOCK_HOLDERS);
+        holders.truncate(MAX_HOLDERS);
         holders
     }
 }

@@ -273,6 +273,7 @@ impl EndpointHandlers {
         Ok(v1::ProbeReply {
             generation,
             can_write,
+            never_waits_for_locks: !self.router.waits_for_locks(),
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod decisions;
 mod inquiry;
+mod lock_wait;
 mod members;
 mod outcome;
 pub(crate) mod outputs;

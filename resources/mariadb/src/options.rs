@@ -45,8 +45,8 @@ pub struct MariaDbOptions {
     /// decisions per connection are queued, new reservations wait. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements, in whole seconds; with zero they do not wait, but MySQL
-    /// waits a second. After a timeout the vote is No, and a retry may succeed. Default 1 s. It should be
-    /// short, because no database detects a deadlock between two services.
+    /// waits a second. After a timeout the vote is No, and a retry may succeed. Default 1 s. It also ends
+    /// the deadlocks that the leader cannot see, as with another program's session.
     pub lock_timeout: Duration,
     /// Timeout of each attempt of a transaction's operation, including the wait for a connection. Default 10
     /// s. That wait may take half of it, and at most half of the time until the transaction's deadline. Each

@@ -304,4 +304,8 @@ impl<R: 'static> ResourceManager for Reservations<R> {
         let shares_journal = self.database.names().shares_journal;
         shares_journal.then(|| Arc::new(self.journal()) as _)
     }
+
+    fn waits_for_locks(&self) -> bool {
+        false
+    }
 }

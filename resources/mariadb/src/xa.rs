@@ -10,8 +10,8 @@ use unanimo_core::{Reason, Vote};
 use unanimo_participant::database::queries::{self, Queries};
 use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::{
-    BindingTable, Bytes, Durable, Enlistment, JoinError, Preparation, ResourceError, ResourceManager,
-    TransactionId, parse_operation, refusal_reason,
+    BindingTable, Bytes, Durable, Enlistment, JoinError, LockHolder, Preparation, ResourceError,
+    ResourceManager, TransactionId, parse_operation, refusal_reason,
 };
 use unanimo_sql::BoxError;
 use unanimo_sql::mariadb::sql::Sql;
@@ -238,6 +238,10 @@ impl ResourceManager for Xa {
 
     async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
         self.branches.database().forget(transactions).await
+    }
+
+    async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
+        self.branches.lock_holders(transaction).await
     }
 
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {

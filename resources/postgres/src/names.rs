@@ -128,6 +128,23 @@ impl Names {
         fnv1a(&self.owner()) ^ lock_key
     }
 
+    /// As [`lower_half_of`](Self::lower_half_of), for a lock of the connection with this `application_name`.
+    /// None unless that belongs to a participant of the same cluster.
+    pub(crate) fn lower_half_at(&self, application: &str, lock_key: u64) -> Option<u64> {
+        if application.starts_with(&self.applications()) {
+            return Some(self.lower_half_of(lock_key));
+        }
+        let of_participant = application.strip_prefix(&format!("unanimo/{}/", self.cluster))?;
+        let participant = of_participant.split('/').next()?.parse().ok()?;
+        Some(
+            Self {
+                participant,
+                ..self.clone()
+            }
+            .lower_half_of(lock_key),
+        )
+    }
+
     /// The `application_name` of the connection with this number.
     pub(crate) fn session(&self, number: u32) -> String {
         format!("{}/{number:08x}", self.application())

@@ -49,8 +49,8 @@ pub struct PostgresOptions {
     /// are queued, new reservations wait. Default 8.
     pub finishing_connections: usize,
     /// Lock timeout of an operation's statements. When it expires, the vote is No, and a retry may succeed.
-    /// Default 500 ms. The timeout should be short, because no database detects a deadlock between two
-    /// services. The server applies it to each wait, and a statement on a hot row may wait for many holders
+    /// Default 500 ms. It also ends the deadlocks that the leader cannot see, as with another program's
+    /// session. The server applies it to each wait, and a statement on a hot row may wait for many holders
     /// in turn.
     pub lock_timeout: Duration,
     /// Maximum duration of an operation, including the wait for a connection. Default 10 s. That wait may

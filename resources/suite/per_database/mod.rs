@@ -4,6 +4,7 @@
 pub(crate) mod answers;
 mod batch_rules;
 pub(crate) mod binding_rules;
+pub(crate) mod contention;
 pub(crate) mod metrics;
 pub(crate) mod promise_rules;
 pub(crate) mod reader;

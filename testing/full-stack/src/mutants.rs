@@ -10,7 +10,7 @@ use unanimo_core::mutants::Mutant;
 use crate::batch::{SeedResult, run_seed};
 
 /// The mutants that are tested unless `--only` is given.
-const DEFAULT_MUTANTS: [Mutant; 12] = [
+const DEFAULT_MUTANTS: [Mutant; 13] = [
     Mutant::F2,
     Mutant::F4,
     Mutant::F5,
@@ -23,6 +23,7 @@ const DEFAULT_MUTANTS: [Mutant; 12] = [
     Mutant::M26,
     Mutant::M38,
     Mutant::M46,
+    Mutant::M51,
 ];
 
 #[derive(Debug, Args)]

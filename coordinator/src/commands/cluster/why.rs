@@ -185,6 +185,7 @@ fn describe(known: &v1::TransactionStatus, member: &v1::MemberStatus) -> String 
         Member::Unspecified if known.state() == State::InDoubt => "has not inquired".to_owned(),
         Member::Unspecified => member_state(member),
         Member::NotVoted => "has not voted".to_owned(),
+        Member::NotAsked => "is not asked yet".to_owned(),
         Member::VotedYes => format!("voted Yes {since} ago"),
         Member::VotedReadOnly => format!("voted ReadOnly {since} ago"),
         Member::VotedNo => format!("voted No {since} ago"),

@@ -73,6 +73,8 @@ impl KnownMember {
 pub(crate) enum MemberProgress {
     Unknown,
     NotVoted,
+    /// The transaction waits for another member before it asks this one.
+    NotAsked,
     Voted {
         vote: Vote,
         ago: Duration,
@@ -230,6 +232,7 @@ fn undecided(
 ) -> Option<KnownTransaction> {
     let TransactionProgress {
         phase,
+        awaited,
         remaining,
         voted_at,
         mut failed_calls,
@@ -240,10 +243,12 @@ fn undecided(
         TransactionPhase::Deciding { tally, .. } => (tally, TransactionState::Deciding),
         TransactionPhase::Completing { .. } | TransactionPhase::Ended { .. } => return None,
     };
+    let is_voting = matches!(state, TransactionState::Voting { .. });
     // A member may vote more than once, and its last vote counts.
     let voted_at: BTreeMap<ParticipantId, Instant> = voted_at.into_iter().collect();
     let members = tally.votes().map(|(participant, vote)| {
         let state = match vote {
+            None if is_voting && !awaited.contains(participant) => MemberProgress::NotAsked,
             None => MemberProgress::NotVoted,
             Some(vote) => MemberProgress::Voted {
                 vote: vote.clone(),
@@ -311,6 +316,7 @@ mod tests {
         };
         let deliveries = |phase| {
             failed_deliveries(TransactionProgress {
+                awaited: Members::new(),
                 phase,
                 remaining: Duration::ZERO,
                 voted_at: Vec::new(),

@@ -333,7 +333,27 @@ impl Participants {
             .as_deref()
             .and_then(|registration| failover::choose(&registration.addresses, transaction, affinity, known))
             .ok_or_else(|| Status::unavailable(format!("participant {participant} is not registered")))?;
-        let mut same = known.iter().filter(|connection| connection.address() == address);
+        self.connection_at(&mut connections, participant, address)
+    }
+
+    /// A connection to each registered address.
+    pub(super) fn connections_to(&self, participant: &ParticipantId) -> Vec<Arc<ParticipantConnection>> {
+        let Ok(Some(registration)) = self.replica.registration(participant) else {
+            return Vec::new();
+        };
+        let mut connections = self.connections();
+        let connect = |address| self.connection_at(&mut connections, participant, address).ok();
+        registration.addresses.iter().filter_map(connect).collect()
+    }
+
+    fn connection_at(
+        &self,
+        connections: &mut Connections,
+        participant: &ParticipantId,
+        address: &str,
+    ) -> Result<Arc<ParticipantConnection>, Status> {
+        let known = connections.get(participant).into_iter().flatten();
+        let mut same = known.filter(|connection| connection.address() == address);
         let renewals = self.connector.renewals();
         if let Some(connection) = same.find(|connection| !connection.is_outdated(renewals)) {
             return Ok(Arc::clone(connection));
@@ -457,7 +477,11 @@ impl Participants {
     }
 
     /// Replaces a connection that leads to another service, so that the host name is resolved again.
-    fn replace_misdirected(&self, participant: &ParticipantId, connection: &Arc<ParticipantConnection>) {
+    pub(super) fn replace_misdirected(
+        &self,
+        participant: &ParticipantId,
+        connection: &Arc<ParticipantConnection>,
+    ) {
         if connection.age().allows_reconnect() {
             self.replace(participant, connection);
         }

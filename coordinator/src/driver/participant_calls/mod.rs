@@ -45,6 +45,6 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// A new backoff, whose initial delay applies after the first failed call.
-fn call_backoff() -> Backoff {
+pub(super) fn call_backoff() -> Backoff {
     Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }

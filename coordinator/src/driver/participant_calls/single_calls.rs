@@ -2,13 +2,16 @@
 //! backoff.
 //!
 //! They serve `unanimo why`, which asks for the state of a branch, and `unanimo settle`. They also find out
-//! whether a participant runs at all, before it is removed as lost or replaced by a new generation.
+//! whether a participant runs at all: before it is removed as lost or replaced by a new generation, and before
+//! transactions that wait for it are admitted.
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt as _;
+use futures::future::{join_all, ready};
+use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 use unanimo_core::succession::ProbeResult;
 use unanimo_core::table::Addresses;
 use unanimo_core::{Generation, ParticipantId, TransactionId, TransactionInput};
@@ -16,7 +19,7 @@ use unanimo_proto::v1::lock_holder::Holder;
 use unanimo_proto::{ErrorReason, reason_of, v1};
 
 use super::client::Participants;
-use super::failover::can_fail_over;
+use super::failover::{can_fail_over, is_out_of_service};
 use super::health::{Failure, sanitize};
 use super::messages::{MemberCall, Messages};
 use crate::raft::is_connection_refused;
@@ -110,6 +113,33 @@ impl Participants {
         join_all(probes).await
     }
 
+    /// Whether the participant's operations wait for locks, as its first working process says. None if no
+    /// process works.
+    pub(crate) async fn probe_for_work(&self, participant: &ParticipantId, within: Duration) -> Option<bool> {
+        let probes = self
+            .connections_to(participant)
+            .into_iter()
+            .map(|connection| async move {
+                let request = v1::ProbeRequest {
+                    cluster: self.cluster.to_string(),
+                    participant: participant.to_string(),
+                };
+                match timeout(within, connection.probe(request)).await {
+                    Ok(Ok(reply)) if reply.can_write => Some(!reply.never_waits_for_locks),
+                    // A participant need not implement the call, and a proxy may refuse it.
+                    Ok(Err(error)) if error.code() == Code::Unimplemented || !is_down(&error) => Some(true),
+                    Ok(Ok(_)) => None,
+                    // The connection may lead to a dead machine, or to another service.
+                    Ok(Err(_)) | Err(_) => {
+                        self.replace_misdirected(participant, &connection);
+                        None
+                    }
+                }
+            });
+        let probes: FuturesUnordered<_> = probes.collect();
+        probes.filter_map(ready).next().await
+    }
+
     fn branch_request(
         &self,
         participant: &ParticipantId,
@@ -139,6 +169,10 @@ impl Participants {
             }
         }
     }
+}
+
+fn is_down(error: &Status) -> bool {
+    is_without_reply(error) || is_out_of_service(error)
 }
 
 /// Drops invalid ids, because a participant may send any text, and operators copy ids into commands.

@@ -9,10 +9,12 @@ use unanimo_core::coordinator::{
 };
 use unanimo_core::table::Proposal;
 use unanimo_core::{
-    Decision, Members, PromiseReports, Receipts, Request, RequestHash, TransactionId, TransactionInput,
+    Decision, Members, PromiseReports, Receipts, Request, RequestHash, Transaction, TransactionId,
+    TransactionInput,
 };
 use unanimo_trace::Span;
 
+use crate::driver::admission::Place;
 use crate::driver::participant_calls::{FanOut, MemberCall, Messages};
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
 use crate::driver::state::inbox::TaskRequest;
@@ -179,16 +181,28 @@ impl Driver {
                 }
                 CommitStep::JoinOrStart => freshness = Freshness::Applied,
             }
-            if let Err(refusal) = self.shared.low_disk.check()
-                && new.slot.is_none()
-                && !self.shared.leader.runs(transaction)
-            {
-                return Err(refusal);
+            if new.slot.is_none() && !self.shared.leader.runs(transaction) {
+                let slot = self
+                    .shared
+                    .admit_request(&request, &mut new.voting_timeout)
+                    .await?;
+                let has_waited = slot.place.as_ref().is_some_and(Place::has_waited);
+                new.slot = Some(slot);
+                if has_waited {
+                    continue;
+                }
             }
-            let begin = |deadline| request.start(deadline);
+            let begin = |deadline, place: Option<&Place>| match request.operations().zip(place) {
+                Some((operations, place)) => {
+                    let queued = Transaction::queued(transaction, operations, place.awaited(), deadline);
+                    (queued, Vec::new())
+                }
+                None => request.start(deadline),
+            };
             let (active, _repeated) = match self.shared.start_run(&mut new, term, begin)? {
                 StartResult::New(active) => (active, None),
                 StartResult::Joined(active) => {
+                    new.slot = None;
                     let repeated = self.shared.usage.admit_repeated(new.operation_bytes)?;
                     (active, Some(repeated))
                 }

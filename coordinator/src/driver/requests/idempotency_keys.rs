@@ -157,13 +157,11 @@ impl Driver {
                 KeyStep::Bind { binding, starts } => break (binding, starts),
             }
         };
-        if starts {
-            shared.low_disk.check()?;
-        }
         binding.holder = binding.holder.filter(|_| shared.level() >= Level::KEY_HOLDERS);
-        let slot = starts
-            .then(|| shared.admit(request.members(), request.operation_bytes()))
-            .transpose()?;
+        let slot = match starts {
+            true => Some(shared.admit_request(request, &mut timing.voting_timeout).await?),
+            false => None,
+        };
         let (key, after) = (keyed.key.key.clone(), keyed.after);
         match shared
             .table

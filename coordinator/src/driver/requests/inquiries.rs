@@ -5,6 +5,8 @@ use unanimo_core::coordinator::{self, AnswerWhen, Freshness, InquiryStep};
 use unanimo_core::{Decision, ParticipantId, Transaction};
 use unanimo_proto::{Inquiry, InquiryAnswer};
 
+use crate::driver::admission::Place;
+use crate::driver::state::inbox::TaskRequest;
 use crate::driver::transaction::{NewTransaction, StartResult};
 use crate::driver::{Driver, DriverError};
 
@@ -62,9 +64,14 @@ impl Driver {
         match self.step(&inquiry, freshness)? {
             InquiryStep::Answer(decision) => return Ok(InquiryAnswer::Decided(decision)),
             InquiryStep::Adopt => self.adopt(inquiry, term),
-            // `ReadBarrier`: the transaction ended without a decision since `inquire` checked it. The next
-            // inquiry resolves it.
-            InquiryStep::Undecided | InquiryStep::ReadBarrier => {}
+            InquiryStep::Undecided => {
+                if let Some(active) = self.shared.leader.running().get(&inquiry.transaction) {
+                    active.inbox.send(TaskRequest::InDoubt);
+                }
+            }
+            // The transaction ended without a decision since `inquire` checked it. The next inquiry resolves
+            // it.
+            InquiryStep::ReadBarrier => {}
         }
         Ok(InquiryAnswer::Undecided)
     }
@@ -86,7 +93,8 @@ impl Driver {
             answer_when: AnswerWhen::Applied,
             slot: None,
         };
-        let begin = |deadline| Transaction::adopted(transaction, request_hash, members, deadline);
+        let begin =
+            |deadline, _: Option<&Place>| Transaction::adopted(transaction, request_hash, members, deadline);
         match self.shared.start_run(&mut new, term, begin) {
             Ok(StartResult::New(_)) => {
                 crate::metrics::count_adoption();

@@ -5,6 +5,8 @@ mod applied;
 mod client_requests;
 mod idempotency_keys;
 mod inquiries;
+mod lock_waits;
 
 pub(crate) use client_requests::Timing;
 pub(crate) use idempotency_keys::DecidedAttempt;
+pub(super) use lock_waits::LockWaits;

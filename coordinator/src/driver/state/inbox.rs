@@ -8,7 +8,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use unanimo_core::table::{Command, DecisionRecord};
-use unanimo_core::{ParticipantId, TransactionInput, TransactionPhase};
+use unanimo_core::{Members, ParticipantId, TransactionInput, TransactionPhase};
 
 use crate::driver::participant_calls::FailedCalls;
 
@@ -18,6 +18,8 @@ pub(crate) enum TaskRequest {
     Input(TransactionInput),
     /// The table has recorded a decision that the task did not propose.
     Recorded(DecisionRecord),
+    /// A member has inquired, so the transaction holds locks, perhaps from an earlier leader.
+    InDoubt,
     /// Requests the progress of the transaction. The channel closes without a reply if the task has ended.
     Inspect(oneshot::Sender<TransactionProgress>),
     /// Ends the task, because this node is no longer the leader, or the record of its decision has expired.
@@ -28,6 +30,8 @@ pub(crate) enum TaskRequest {
 /// The progress of an active transaction, for operators.
 pub(crate) struct TransactionProgress {
     pub(crate) phase: TransactionPhase,
+    /// The members whose votes the transaction is waiting for.
+    pub(crate) awaited: Members,
     /// Time until the voting deadline.
     pub(crate) remaining: Duration,
     /// When the votes arrived. A member that votes again has several entries, in order.

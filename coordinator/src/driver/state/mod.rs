@@ -28,6 +28,7 @@ use unanimo_proto::Inquiry;
 use unanimo_transport::{Clock, Connector};
 
 use super::DriverError;
+use super::admission::CurrentGate;
 use super::participant_calls::Participants;
 use super::retention::low_disk::LowDisk;
 use super::transaction_usage::TransactionUsage;
@@ -51,6 +52,7 @@ pub(super) struct DriverState {
     pub(super) time: ClusterTime,
     pub(super) leader: LeaderState,
     pub(super) usage: Arc<TransactionUsage>,
+    pub(super) gate: CurrentGate,
     pub(super) lost: LostTransactions,
     pub(super) low_disk: LowDisk,
     pub(super) recent_decisions: Arc<RecentDecisions>,
@@ -88,6 +90,7 @@ impl DriverState {
             time: ClusterTime::new(retention, clock),
             leader: LeaderState::new(Arc::clone(&usage)),
             usage,
+            gate: CurrentGate::default(),
             lost: LostTransactions::default(),
             low_disk: LowDisk::default(),
             recent_decisions,

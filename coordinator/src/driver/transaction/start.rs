@@ -1,13 +1,15 @@
 //! Starts the tasks of transactions, within the in-flight limit. Each id has one task at most.
 
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
-use unanimo_core::coordinator::may_have_lost;
+use unanimo_core::coordinator::{CommitRequest, may_have_lost};
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, Timestamp, Transaction, TransactionEffect, TransactionId};
 
 use super::task::{NewTransaction, TransactionTask};
 use crate::driver::DriverError;
+use crate::driver::admission::Place;
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::{ActiveTransaction, ActiveTransactions};
 use crate::driver::state::inbox::TaskRequest;
@@ -26,7 +28,7 @@ impl DriverState {
         self: &Arc<Self>,
         new: &mut NewTransaction,
         term: u64,
-        begin: impl FnOnce(Timestamp) -> (Transaction, Vec<TransactionEffect>),
+        begin: impl FnOnce(Timestamp, Option<&Place>) -> (Transaction, Vec<TransactionEffect>),
     ) -> Result<StartResult, DriverError> {
         let mut active = self.leader.running();
         if let Some(found) = active.get(&new.transaction) {
@@ -38,7 +40,10 @@ impl DriverState {
                 self.participants.have_overdue_votes(&new.members)
             })?,
         };
-        let (mut state, effects) = begin(self.time.wall_clock().after(new.voting_timeout));
+        let (mut state, effects) = begin(
+            self.time.wall_clock().after(new.voting_timeout),
+            slot.place.as_ref(),
+        );
         if may_have_lost(&**self, new.transaction)? {
             state.await_all_votes();
         }
@@ -108,12 +113,30 @@ impl DriverState {
         self.tasks.spawn(task.run(effects));
     }
 
-    /// Reserves a slot for a transaction of these members.
-    pub(crate) fn admit(
+    /// Reserves a slot for a new transaction. A one-shot transaction first waits until its members have room,
+    /// which counts against its voting timeout.
+    pub(in crate::driver) async fn admit_request(
         &self,
-        members: &Members,
-        operation_bytes: usize,
+        request: &CommitRequest<'_>,
+        voting_timeout: &mut Duration,
     ) -> Result<InFlightSlot, DriverError> {
+        self.low_disk.check()?;
+        let mut slot = self.admit(request.members(), request.operation_bytes())?;
+        if request.operations().is_some() {
+            let mut place = self.gate.enter(request.members())?;
+            if !place.is_admitted() {
+                // One overloaded participant must leave slots for the transactions of the others.
+                let longest_queue = self.usage.limits().in_flight / 2;
+                Box::pin(place.wait_or_refuse(voting_timeout, longest_queue)).await?;
+                self.leader.running().check_not_handing_over()?;
+            }
+            slot.place = Some(place);
+        }
+        Ok(slot)
+    }
+
+    /// Reserves a slot for a transaction of these members.
+    fn admit(&self, members: &Members, operation_bytes: usize) -> Result<InFlightSlot, DriverError> {
         let have_overdue_votes = || self.participants.have_overdue_votes(members);
         self.leader.running().admit(operation_bytes, have_overdue_votes)
     }

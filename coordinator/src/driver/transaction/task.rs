@@ -10,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::{SetOnce, watch};
 use tokio::time::{Instant, sleep_until};
+use unanimo_core::admission::LATE_AFTER;
 use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::table::{Command, Proposal};
 use unanimo_core::{
@@ -19,6 +20,7 @@ use unanimo_core::{
 use unanimo_trace::{Span, SpanKind};
 
 use crate::driver::DriverError;
+use crate::driver::admission::Place;
 use crate::driver::participant_calls::{CallOutcome, FanOut, MemberCall, Messages, OverdueVotes};
 use crate::driver::state::DriverState;
 use crate::driver::state::active_transactions::{ActiveTransaction, TransactionResult};
@@ -38,6 +40,10 @@ enum TaskEvent {
     Input(TransactionInput),
     /// There are requests in the inbox.
     InboxRequests,
+    /// The members of a queued transaction have room for it.
+    Admitted,
+    /// Votes are missing after [`LATE_AFTER`].
+    VotesLate,
     /// Votes are missing after [`VOTE_OVERDUE`].
     VotesOverdue,
     /// The task ends without a decision, and the initiator gets this result.
@@ -55,6 +61,8 @@ pub(super) struct TransactionTask {
     active: Arc<ActiveTransaction>,
     /// Held until the outcome is known.
     slot: Option<InFlightSlot>,
+    /// The place of a one-shot transaction at its members, until its voting phase ends.
+    place: Option<Place>,
     /// Released with the slot.
     overdue_votes: OverdueVotes,
     fan_out: FanOut,
@@ -102,7 +110,7 @@ impl TransactionTask {
         term: u64,
         (voting_timeout, answer_when): (Duration, AnswerWhen),
         request_hash: RequestHash,
-        slot: Option<InFlightSlot>,
+        mut slot: Option<InFlightSlot>,
     ) -> (Box<Self>, Arc<ActiveTransaction>) {
         let known = transaction.decision().cloned().map(TransactionResult::Decided);
         let started = Instant::now();
@@ -138,6 +146,7 @@ impl TransactionTask {
             term,
             deadline,
             active: Arc::clone(&active),
+            place: slot.as_mut().and_then(|slot| slot.place.take()),
             slot,
             overdue_votes: OverdueVotes::default(),
             voted_at: Vec::new(),
@@ -159,9 +168,11 @@ impl TransactionTask {
         }
         self.fan_out.begin();
         self.effects = effects.into();
+        self.ask_if_admitted();
         let active = Arc::clone(&self.active);
+        let (mut is_late, mut overdue_at) = (false, active.started + VOTE_OVERDUE);
         // These futures are created once instead of for each event, because they seldom complete.
-        let mut voting_ends = pin!(sleep_until(self.deadline.min(active.started + VOTE_OVERDUE)));
+        let mut voting_ends = pin!(sleep_until(self.deadline.min(active.started + LATE_AFTER)));
         let mut requested = pin!(active.inbox.received());
         loop {
             self.execute_effects();
@@ -170,6 +181,7 @@ impl TransactionTask {
                 return;
             }
             let is_preparing = self.is_preparing();
+            let queued = self.place.as_mut().filter(|place| !place.is_admitted());
             // All arms are cancel safe: calls and proposals stay in `self`. The first three are polled first,
             // because only they occur in every transaction.
             let event = tokio::select! {
@@ -184,12 +196,21 @@ impl TransactionTask {
                     requested.set(active.inbox.received());
                     TaskEvent::InboxRequests
                 }
+                Some(()) = OptionFuture::from(queued.map(Place::admitted)) => {
+                    let now = Instant::now();
+                    (is_late, overdue_at) = (false, now + VOTE_OVERDUE);
+                    voting_ends.as_mut().reset(self.deadline.min(now + LATE_AFTER));
+                    TaskEvent::Admitted
+                }
                 () = &mut voting_ends, if is_preparing => {
-                    if voting_ends.deadline() < self.deadline {
+                    if voting_ends.deadline() >= self.deadline {
+                        TaskEvent::Input(TransactionInput::TimerFired)
+                    } else if std::mem::replace(&mut is_late, true) {
                         voting_ends.as_mut().reset(self.deadline);
                         TaskEvent::VotesOverdue
                     } else {
-                        TaskEvent::Input(TransactionInput::TimerFired)
+                        voting_ends.as_mut().reset(self.deadline.min(overdue_at));
+                        TaskEvent::VotesLate
                     }
                 }
             };
@@ -236,6 +257,11 @@ impl TransactionTask {
                 self.answer(result);
                 return ControlFlow::Break(());
             }
+            TaskEvent::Admitted => {
+                self.overdue_votes = OverdueVotes::default();
+                self.ask_if_admitted();
+            }
+            TaskEvent::VotesLate => self.place.iter_mut().for_each(Place::note_late),
             TaskEvent::VotesOverdue => self.mark_overdue_votes(),
             TaskEvent::Outcomes => {}
         }
@@ -252,6 +278,12 @@ impl TransactionTask {
             }
             // Safe to ignore, because the task's own proposal returns the same record.
             TaskRequest::Recorded(_) => {}
+            // The queue may be waiting for these very locks, and all members may have promised (R6).
+            TaskRequest::InDoubt => {
+                if self.place.take_if(|place| !place.is_admitted()).is_some() {
+                    self.effects.extend(self.transaction.admit(&Members::new()));
+                }
+            }
             // The send fails only if the caller has stopped waiting, for example after a timeout.
             TaskRequest::Inspect(inspector) => drop(inspector.send(self.progress())),
             TaskRequest::Stop => return ControlFlow::Break(()),
@@ -262,6 +294,7 @@ impl TransactionTask {
     fn progress(&self) -> TransactionProgress {
         TransactionProgress {
             phase: self.transaction.phase().clone(),
+            awaited: self.transaction.awaited(),
             remaining: self.deadline.saturating_duration_since(Instant::now()),
             voted_at: self.voted_at.clone(),
             failed_calls: self.fan_out.failed_calls(),
@@ -273,11 +306,22 @@ impl TransactionTask {
         matches!(self.transaction.phase(), TransactionPhase::Preparing { .. })
     }
 
+    /// Sends the operations of a one-shot transaction, unless it is still queued.
+    fn ask_if_admitted(&mut self) {
+        match self.place.as_ref().map(Place::in_turn) {
+            Some(Some(in_turn)) => self.effects.extend(self.transaction.admit(&in_turn)),
+            Some(None) => self
+                .transaction
+                .awaited()
+                .iter()
+                .for_each(|member| self.mark_overdue(member)),
+            None => {}
+        }
+    }
+
     fn mark_overdue_votes(&mut self) {
-        let TransactionPhase::Preparing { tally, .. } = self.transaction.phase() else {
-            return;
-        };
-        let missing = tally.missing();
+        self.place.iter_mut().for_each(Place::note_late);
+        let missing = self.transaction.awaited();
         let id = self.transaction.id();
         self.shared
             .participants
@@ -308,19 +352,34 @@ impl TransactionTask {
         for outcome in outcomes {
             match outcome {
                 CallOutcome::Replied(input) => {
-                    if let TransactionInput::Voted { participant, .. } = &input {
+                    if let TransactionInput::Voted {
+                        participant, vote, ..
+                    } = &input
+                    {
                         self.voted_at.push((participant.clone(), arrived));
+                        if let Some(place) = &mut self.place {
+                            place.note_vote(participant, vote);
+                        }
                     }
                     self.advance(input, now);
                 }
-                CallOutcome::VoteDelayed(member) if self.is_preparing() => self.mark_overdue(&member),
-                CallOutcome::VoteDelayed(_) => {}
+                CallOutcome::VoteDelayed {
+                    member,
+                    is_overloaded,
+                } if self.is_preparing() => {
+                    self.shared.gate.note_failed_call(&member, is_overloaded);
+                    self.mark_overdue(&member);
+                }
+                CallOutcome::VoteDelayed { .. } => {}
             }
         }
     }
 
     fn advance(&mut self, input: TransactionInput, now: Timestamp) {
         let effects = self.transaction.step(input, now);
+        if !self.is_preparing() {
+            self.place = None;
+        }
         match self.effects.is_empty() {
             true => self.effects = effects.into(),
             false => self.effects.extend(effects),

@@ -202,6 +202,7 @@ fn member_to_wire(member: KnownMember) -> v1::MemberStatus {
     use member_status::State;
     let (state, since) = match member.state {
         MemberProgress::Unknown => (State::Unspecified, Duration::ZERO),
+        MemberProgress::NotAsked => (State::NotAsked, Duration::ZERO),
         MemberProgress::NotVoted => (State::NotVoted, Duration::ZERO),
         MemberProgress::Voted {
             vote: Vote::Yes | Vote::YesWith(_),

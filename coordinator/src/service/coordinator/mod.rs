@@ -3,6 +3,7 @@
 
 mod initiators;
 mod inquiries;
+mod lock_waits;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -168,6 +169,13 @@ impl Coordinator for CoordinatorService {
             count_answers(&reply.get_ref().answers);
         }
         Ok(reply)
+    }
+
+    async fn report_waits(
+        &self,
+        request: Request<v1::ReportWaitsRequest>,
+    ) -> GrpcResult<v1::ReportWaitsReply> {
+        counted(Call::ReportWaits, request, |request| self.answer_waits(request)).await
     }
 
     async fn register(&self, request: Request<v1::RegisterRequest>) -> GrpcResult<v1::RegisterReply> {

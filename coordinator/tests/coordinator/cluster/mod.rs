@@ -76,6 +76,8 @@ pub(crate) async fn until_known<T>(
     eventually("a definite answer", async || {
         let answer = ask().await;
         let is_unknown = |error: &tonic::Status| match reason_of(error) {
+            // A stall makes any participant look overloaded.
+            Some(ErrorReason::Overloaded) => error.message().contains("is overloaded"),
             Some(reason) => matches!(reason, ErrorReason::NoLeader | ErrorReason::OutcomeUnknown),
             // Only errors of the connection have a source.
             None if error.source().is_some() => !certificate_refused(error),

@@ -7,7 +7,7 @@ use crate::checker::quiet::{Disturbances, MS};
 use crate::checker::transactions::{Attempt, Transaction, Transactions, same_request};
 use crate::checker::{Case, Checker, Findings, needs};
 use crate::history::{Call, Kind, Step};
-use crate::store::{INSUFFICIENT_BALANCE, LOCKED, ON_PURPOSE};
+use crate::store::{INSUFFICIENT_BALANCE, ON_PURPOSE, is_lock_conflict};
 
 /// Covers operations that started and completed without a fault. Excluded are refusals by a store's own
 /// rules, requested aborts, retries, and operations cancelled by their client, whose error contains `went
@@ -123,9 +123,10 @@ fn classify(
         Some(key) => excluded_keys.contains(key),
         None => transaction.attempts.len() > 1,
     };
-    if [LOCKED, INSUFFICIENT_BALANCE, ON_PURPOSE]
-        .iter()
-        .any(|rule| reason.contains(rule))
+    if is_lock_conflict(&reason)
+        || [INSUFFICIENT_BALANCE, ON_PURPOSE]
+            .iter()
+            .any(|rule| reason.contains(rule))
     {
         AttemptResult::Refused
     } else if to_be_aborted || is_excluded || attempt.was_cancelled() {
@@ -157,6 +158,7 @@ mod tests {
     use crate::checker::Verdict;
     use crate::checker::synthetic_run::{OpenCall, SyntheticRun, transfer, tx};
     use crate::history::{Answer, Style};
+    use crate::store::LOCKED;
 
     fn no(reason: &str) -> Option<Answer> {
         Some(Answer::Aborted(format!("p1 voted No: a {reason} 5")))

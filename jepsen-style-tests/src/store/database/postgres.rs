@@ -110,14 +110,10 @@ async fn execute_steps(sql: &Sql, run: &Run) -> Result<Vec<Cell>, BoxError> {
 /// Locks the cells of these steps in the order of their names, and reads them.
 async fn lock(sql: &Sql, steps: &[Step]) -> Result<BTreeMap<String, Cell>, BoxError> {
     let (names, modes): (Vec<String>, Vec<LockMode>) = required_locks(steps).into_iter().unzip();
-    let (mode, function) = match modes.contains(&LockMode::Write) {
-        true => ("update", "pg_advisory_xact_lock"),
-        false => ("share", "pg_advisory_xact_lock_shared"),
+    let mode = match modes.contains(&LockMode::Write) {
+        true => "update",
+        false => "share",
     };
-    // Advisory locks are granted in arrival order. Waiters for a hot row overtake each other, and each new
-    // wait restarts the lock timeout.
-    let queue = format!("select {function}(hashtextextended(name, 0)) from unnest($1::text[]) as name");
-    sql.execute(&queue, &[&names]).await?;
     let lock = format!("select name, number, list from cells where name = any($1) order by name for {mode}");
     let mut rows = sql.query(&lock, &[&names]).await?;
     if rows.len() < names.len() {

@@ -17,13 +17,14 @@ use crate::branch::entry::{Acknowledgement, Entry, Requester, ResourceCall};
 use crate::branch::in_doubt::BranchesInDoubt;
 use crate::error::Refusal;
 use crate::journal::BranchJournal;
-use crate::resource_manager::{PendingCommit, PendingSync, with_branch_deadline};
+use crate::resource_manager::{CallScope, LockWaits, PendingCommit, PendingSync};
 use crate::statistics::Counters;
 use crate::{Bytes, Durable, StopReason};
 
 pub(super) struct EffectRunner {
     journal: Arc<dyn BranchJournal>,
     pending_sync: Arc<PendingSync>,
+    lock_waits: Arc<LockWaits>,
     in_doubt: Arc<BranchesInDoubt>,
     participant: ParticipantId,
     counters: Arc<Counters>,
@@ -34,6 +35,7 @@ impl EffectRunner {
         Self {
             journal: Arc::clone(&dependencies.journal),
             pending_sync: Arc::clone(&dependencies.pending_sync),
+            lock_waits: Arc::clone(&dependencies.lock_waits),
             in_doubt: Arc::clone(&dependencies.in_doubt),
             participant: dependencies.options.name.clone(),
             counters: Arc::clone(&dependencies.counters),
@@ -124,7 +126,7 @@ impl EffectRunner {
     fn prepare_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
         let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
         let request = vote_request(entry);
-        operation_call(entry, now, async move {
+        self.operation_call(entry, now, async move {
             let resolution = journal.prepare(tx, operation, request).await?;
             Some(BranchInput::Resolved(resolution))
         })
@@ -132,7 +134,7 @@ impl EffectRunner {
 
     fn join_call(&self, entry: &Entry, operation: Operation, now: Timestamp) -> ResourceCall {
         let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
-        operation_call(entry, now, async move {
+        self.operation_call(entry, now, async move {
             let resolution = journal.join(tx, operation).await?;
             Some(BranchInput::Resolved(resolution))
         })
@@ -140,10 +142,28 @@ impl EffectRunner {
 
     fn extend_call(&self, entry: &Entry, redo: Bytes, operation: Operation, now: Timestamp) -> ResourceCall {
         let (tx, journal) = (entry.branch.transaction(), Arc::clone(&self.journal));
-        operation_call(entry, now, async move {
+        self.operation_call(entry, now, async move {
             let resolution = journal.extend(tx, redo, operation).await?;
             Some(BranchInput::Resolved(resolution))
         })
+    }
+
+    /// The call that runs an operation, with its branch in scope.
+    fn operation_call(
+        &self,
+        entry: &Entry,
+        now: Timestamp,
+        call: impl Future<Output = Option<BranchInput>> + Send + 'static,
+    ) -> ResourceCall {
+        let voting_deadline = entry.branch.voting_on().map(|request| request.deadline);
+        let deadline = voting_deadline.or(entry.branch.join_deadline());
+        let scope = CallScope {
+            transaction: entry.branch.transaction(),
+            deadline: deadline.and_then(|deadline| Instant::now().checked_add(deadline.since(now))),
+            is_interactive: voting_deadline.is_none(),
+            lock_waits: Arc::clone(&self.lock_waits),
+        };
+        Box::pin(scope.enter(call))
     }
 
     /// The call that votes on the joined work of an interactive transaction.
@@ -268,16 +288,4 @@ fn vote_request(entry: &Entry) -> PrepareRequest {
         unreachable!("only a preparing branch requests a vote");
     };
     request.clone()
-}
-
-/// The call that runs an operation, with its branch's deadline in scope.
-fn operation_call(
-    entry: &Entry,
-    now: Timestamp,
-    call: impl Future<Output = Option<BranchInput>> + Send + 'static,
-) -> ResourceCall {
-    let voting_deadline = entry.branch.voting_on().map(|request| request.deadline);
-    let deadline = voting_deadline.or(entry.branch.join_deadline());
-    let deadline = deadline.and_then(|deadline| Instant::now().checked_add(deadline.since(now)));
-    Box::pin(with_branch_deadline(deadline, call))
 }

@@ -242,6 +242,13 @@ impl Coordinator for CoordinatorService {
         Ok(Response::new(v1::GetRevocationsReply::default()))
     }
 
+    async fn report_waits(
+        &self,
+        _: Request<v1::ReportWaitsRequest>,
+    ) -> Result<Response<v1::ReportWaitsReply>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn inquire(
         &self,
         request: Request<v1::InquireRequest>,

@@ -13,8 +13,8 @@ pub(crate) enum Branch {
     Open(Session),
     /// The SQL transaction is open, and its session has the locks of these branches in the shared journal.
     Held(Session, Vec<TransactionId>),
-    /// A call is running.
-    Working,
+    /// A call is running on the connection with this id.
+    Working(u32),
     /// A call has ended without a result: it was dropped, panicked, timed out, or lost its connection. The
     /// server may still execute the last statement, such as a commit or `XA PREPARE`, on the connection with
     /// this id.
@@ -43,7 +43,7 @@ pub(crate) struct Call {
 impl Branches {
     /// Records that a call runs for the branch, on the connection with this id.
     pub(crate) fn call(&self, transaction: TransactionId, connection: u32) -> Call {
-        self.lock().insert(transaction, Branch::Working);
+        self.lock().insert(transaction, Branch::Working(connection));
         Call {
             branches: self.clone(),
             transaction,
@@ -117,6 +117,16 @@ impl Branches {
             Branch::Interrupted(connection) => Some(*connection),
             _ => None,
         }
+    }
+
+    /// The branch whose SQL transaction is on the connection with this id.
+    pub(crate) fn find_by_connection(&self, connection: u32) -> Option<TransactionId> {
+        let found = self.filter(|branch| match branch {
+            Branch::Working(own) => *own == connection,
+            Branch::Open(session) | Branch::Promised(Some(session)) => session.connection_id() == connection,
+            _ => false,
+        });
+        found.first().copied()
     }
 
     /// All interrupted branches.

@@ -7,6 +7,7 @@
 
 pub(crate) mod branches;
 pub(crate) mod database;
+mod lock_holders;
 pub(crate) mod sweep;
 pub(crate) mod table;
 pub(crate) mod xa;

@@ -16,13 +16,16 @@ use futures::future::BoxFuture;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep, timeout_at};
 use unanimo_core::{Reason, Vote};
-use unanimo_participant::{Durable, Preparation, ResourceError, TransactionId};
+use unanimo_participant::{
+    Durable, LockHolder, Preparation, ResourceError, TransactionId, unless_deadlocked,
+};
 use unanimo_sql::BoxError;
 use unanimo_sql::loan::mariadb::{RELEASE_GUARD, SET_GUARD};
 use unanimo_sql::mariadb::sql::Sql;
 
 use super::branches::Branch;
 use super::database::Database;
+use super::lock_holders::LockHolders;
 use super::table;
 use crate::connections::closing::{CLOSE_TIMEOUT, ClosingConnections, DETACH_DELAY, list_open};
 use crate::connections::failure::{Failure, unavailable, with_timeout};
@@ -33,12 +36,16 @@ use crate::names::{Incarnation, Redo};
 pub(crate) struct XaBranches {
     database: Arc<Database>,
     closing: ClosingConnections,
+    lock_holders: LockHolders,
 }
 
 impl XaBranches {
     pub(crate) fn new(database: Arc<Database>) -> Self {
-        let closing = ClosingConnections::default();
-        Self { database, closing }
+        Self {
+            database,
+            closing: ClosingConnections::default(),
+            lock_holders: LockHolders::default(),
+        }
     }
 
     pub(crate) fn database(&self) -> &Arc<Database> {
@@ -71,8 +78,17 @@ impl XaBranches {
                 }
             }
         };
-        let voted = timeout_at(deadline, session.lend(transaction, operation)).await;
-        let refused = match voted.map_err(|_| self.database.operation_timed_out())? {
+        let voted = timeout_at(deadline, unless_deadlocked(session.lend(transaction, operation))).await;
+        let voted = match voted.map_err(|_| self.database.operation_timed_out())? {
+            Ok(voted) => voted,
+            Err(deadlock) => {
+                // Marks the branch as interrupted, so that the abort ends its waiting statement.
+                drop((session, call));
+                self.abort(transaction, self.database.names().incarnation).await?;
+                return Ok(deadlock.into());
+            }
+        };
+        let refused = match voted {
             Ok(Vote::ReadOnly) if is_first => {
                 self.roll_back_open(transaction, session).await?;
                 call.finish(None);
@@ -99,6 +115,13 @@ impl XaBranches {
         self.roll_back_open(transaction, session).await?;
         call.finish(None);
         Ok(reason.into())
+    }
+
+    pub(crate) async fn lock_holders(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<Vec<LockHolder>, ResourceError> {
+        self.lock_holders.of(&self.database, transaction).await
     }
 
     /// Prepares the branch, which then survives any crash.

@@ -6,7 +6,7 @@ use unanimo_mariadb::{BatchReservation, BoxError, Escrow, EscrowError, MariaDb, 
 pub(crate) use unanimo_mariadb::{Reservations as Manager, Sql as Connection};
 use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, with_patient_logins};
+use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, open_xa, with_patient_logins};
 pub(crate) use crate::support::{is_check_violation, numbers};
 
 pub(crate) type Holds = unanimo_mariadb::Holds<Scripts>;
@@ -52,6 +52,13 @@ pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<M
 
 pub(crate) async fn run_statement(sql: &mut Connection, statement: &str) -> Result<(), BoxError> {
     Ok(sql.query_drop(statement).await?)
+}
+
+/// As [`connect_reserving`], for a service with XA.
+pub(crate) async fn connect_preparing(url: &str, participant: &ParticipantOptions) -> Xa {
+    let mut options = Options::new(with_patient_logins(url), participant);
+    (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
+    open_xa(options).await
 }
 
 /// An operation for a prepared transaction.

@@ -120,14 +120,6 @@ impl<D: Driver> Branches<D> {
         }
     }
 
-    /// The name of the connection on which a call runs for the branch.
-    pub(crate) fn active_connection(&self, transaction: TransactionId) -> Option<String> {
-        match self.lock().get(&transaction)? {
-            Branch::Working(application) | Branch::Recorded(application) => Some(application.clone()),
-            _ => None,
-        }
-    }
-
     /// The branch whose SQL transaction is open on the connection with this name.
     pub(crate) fn find_by_connection(&self, application: &str) -> Option<TransactionId> {
         let branches = self.lock();
@@ -202,7 +194,7 @@ mod tests {
         let ids = [1, 2, 3].map(|number| TransactionId::new(Timestamp::from_unix_ms(1), number));
         let calls = ids.map(|id| branches.call(id, id.to_string()));
         assert_eq!(ids.map(|id| branches.record(id)), [2, 1, 0]);
-        assert_eq!(branches.active_connection(ids[0]), Some(ids[0].to_string()));
+        assert_eq!(branches.find_by_connection(&ids[0].to_string()), Some(ids[0]));
         drop(calls);
         assert_eq!(branches.interrupted(ids[0]), Some(ids[0].to_string()));
     }

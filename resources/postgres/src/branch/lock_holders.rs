@@ -1,6 +1,8 @@
-//! Finds the transactions and sessions that block an operation, for operators.
+//! Finds the transactions and sessions that block an operation, for operators and to find deadlocks.
 
 use tokio_postgres::SimpleQueryRow;
+use unanimo_core::deadlock::Tag;
+use unanimo_participant::database::WaitsByTransaction;
 use unanimo_participant::{LockHolder, ResourceError, TransactionId};
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::driver::Driver;
@@ -23,34 +25,51 @@ const LOCK: [&str; 9] = [
     "objsubid",
 ];
 
-/// The holders of the locks for which the running call of a branch waits. Empty if the call runs in another
-/// process.
-pub(crate) async fn lock_holders<D: Driver>(
+/// The holders of the locks for which the running calls of this process wait.
+pub(crate) async fn lock_waits<D: Driver>(
     server: &Server,
     branches: &Branches<D>,
-    transaction: TransactionId,
-) -> Result<Vec<LockHolder>, ResourceError> {
-    let Some(application) = branches.active_connection(transaction) else {
-        return Ok(Vec::new());
-    };
-    let rows = server.rows(&holders_for(&application)).await?;
-    Ok(rows
-        .iter()
-        .map(|row| to_holder(&server.names, branches, row))
-        .collect())
+) -> Result<WaitsByTransaction, ResourceError> {
+    let mut waits = WaitsByTransaction::new();
+    for row in server.rows(&holders_for(&server.names.application())).await? {
+        if let Some(waiter) = branches.find_by_connection(column(Some(&row), 0)) {
+            let holder = to_holder(&server.names, branches, waiter, &row);
+            let holders = waits.entry(waiter).or_default();
+            if !holders.contains(&holder) {
+                holders.push(holder);
+            }
+        }
+    }
+    Ok(waits)
 }
 
-fn to_holder<D: Driver>(names: &Names, branches: &Branches<D>, row: &SimpleQueryRow) -> LockHolder {
+fn to_holder<D: Driver>(
+    names: &Names,
+    branches: &Branches<D>,
+    waiter: TransactionId,
+    row: &SimpleQueryRow,
+) -> LockHolder {
     let text = |index| column(Some(row), index);
-    let (name, process, state) = (text(0), text(1), text(2));
-    let transaction = match process {
-        "" => names.transaction_of(name),
-        _ => branches.find_by_connection(name),
-    };
-    match (transaction, process) {
-        (Some(transaction), _) => LockHolder::Transaction(transaction),
-        (None, "") => LockHolder::Other(format!("the prepared transaction {name:?} of the database")),
-        (None, _) => LockHolder::Other(describe_session(process, name, state)),
+    let (name, process, state, key) = (text(1), text(2), text(3), text(4));
+    if process.is_empty() {
+        // An operation that is repeated may meet its own promise, which is no deadlock.
+        let is_own = names.parse(name).is_some_and(|(holder, _)| holder == waiter);
+        return match names.transaction_of(name).filter(|_| !is_own) {
+            Some(holder) => LockHolder::Transaction(holder),
+            None => LockHolder::Other(format!("the prepared transaction {name:?} of the database")),
+        };
+    }
+    if let Some(holder) = branches.find_by_connection(name) {
+        return LockHolder::Transaction(holder);
+    }
+    let description = describe_session(process, name, state);
+    let key = key.parse().ok().map(i64::cast_unsigned);
+    match key.and_then(|key| names.lower_half_at(name, key)) {
+        Some(half) => LockHolder::Elsewhere {
+            tag: Tag(half),
+            description,
+        },
+        None => LockHolder::Other(description),
     }
 }
 
@@ -65,26 +84,31 @@ fn describe_session(process: &str, name: &str, state: &str) -> String {
     }
 }
 
-/// Selects a row for each blocking prepared transaction, with its global identifier, and for each blocking
-/// session, with its name, process id and state.
+/// Selects the name of each waiting connection of a process, with the global identifier of a prepared
+/// transaction that blocks it, or with the name, process id and state of a session that does. A session has a
+/// row for each of its advisory locks, one of which identifies its branch.
 ///
 /// `pg_blocking_pids` reports a prepared transaction as 0, and its rows in `pg_locks` have no process id. The
 /// query therefore identifies the blocker through `virtualtransaction`: the same virtual transaction also
 /// holds a lock on its own transaction id, which `pg_prepared_xacts` lists.
-fn holders_for(application: &str) -> String {
+fn holders_for(process: &str) -> String {
     let columns = |table: &str| LOCK.map(|column| format!("{table}.{column}")).join(", ");
     let (held, wanted) = (columns("held"), columns("wanted"));
-    let waiting = format!("waiting.application_name = {}", literal(application));
     format!(
-        "select gid, '', '' from pg_stat_activity waiting \
-         join pg_locks wanted on wanted.pid = waiting.pid and not wanted.granted \
-         join pg_locks held on held.pid is null and ({held}) is not distinct from ({wanted}) \
-         join pg_locks own on own.pid is null and own.locktype = 'transactionid' \
+        "with locks as materialized (select * from pg_locks), \
+         sessions as materialized (select pid, application_name, state from pg_stat_get_activity(null)), \
+         wanted as materialized (select locks.*, application_name waiter, pg_blocking_pids(pid) blockers \
+         from locks join sessions using (pid) where not granted and starts_with(application_name, {})) \
+         select waiter, gid, '', '', '' from wanted \
+         join locks held on held.pid is null and ({held}) is not distinct from ({wanted}) \
+         join locks own on own.pid is null and own.locktype = 'transactionid' \
          and own.virtualtransaction = held.virtualtransaction \
-         join pg_prepared_xacts on transaction = own.transactionid \
-         where {waiting} and 0 = any(pg_blocking_pids(waiting.pid)) \
-         union all select holder.application_name, holder.pid::text, holder.state from pg_stat_activity waiting \
-         join pg_stat_activity holder on holder.pid = any(pg_blocking_pids(waiting.pid)) where {waiting}"
+         join pg_prepared_xact() on transaction = own.transactionid where 0 = any(blockers) \
+         union all select waiter, holder.application_name, holder.pid::text, holder.state, \
+         (keys.classid::bigint << 32 | keys.objid::bigint)::text from wanted \
+         join sessions holder on holder.pid = any(blockers) \
+         left join locks keys on keys.pid = holder.pid and keys.locktype = 'advisory' and keys.objsubid = 1 and keys.granted",
+        literal(process)
     )
 }
 

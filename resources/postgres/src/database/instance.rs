@@ -6,17 +6,21 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::time::{timeout, timeout_at};
-use unanimo_core::{Cause, Vote};
+use unanimo_core::{Cause, Reason, Vote};
 use unanimo_participant::database::queries::VoteResult;
-use unanimo_participant::database::{EarlierRuns, HoldExpiry, abort_interrupted, admit_heartbeat};
+use unanimo_participant::database::{
+    EarlierRuns, HoldExpiry, LockSnapshot, abort_interrupted, admit_heartbeat,
+};
 use unanimo_participant::shared_journal::SharedState;
-use unanimo_participant::{BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId};
+use unanimo_participant::{
+    BindingTable, Durable, LockHolder, Preparation, ResourceError, TransactionId, unless_deadlocked,
+};
 use unanimo_sql::postgres::driver::Driver;
 
 use super::journal_client::JournalClient;
 use super::sessions::Sessions;
 use crate::branch::branches::{Branch, Branches, Call};
-use crate::branch::lock_holders::lock_holders;
+use crate::branch::lock_holders::lock_waits;
 use crate::branch::refusal::{end_reading, not_open, pool_exhausted, refuse};
 use crate::branch::session::{PromiseResult, ROLLBACK_GRACE, Session};
 use crate::checks::bindings::Bindings;
@@ -42,6 +46,7 @@ pub(crate) struct Database<D: Driver> {
     journal: JournalClient<D>,
     earlier_runs: EarlierRuns,
     hold_expiry: HoldExpiry,
+    lock_snapshot: LockSnapshot,
 }
 
 impl<D: Driver> Database<D> {
@@ -67,6 +72,7 @@ impl<D: Driver> Database<D> {
             ),
             journal: JournalClient::new(&server, &branches, &start, options.operation_timeout),
             earlier_runs: EarlierRuns::default(),
+            lock_snapshot: LockSnapshot::default(),
             hold_expiry: HoldExpiry::new(
                 options.participant.clone(),
                 options.connections,
@@ -181,9 +187,14 @@ impl<D: Driver> Database<D> {
             }
             operation(session.connection()).await
         };
-        let voted = timeout_at(deadline, running).await;
-        let voted = voted.map_err(|_| self.sessions.timeout_error())?;
-        self.conclude(voted, is_first, session, call).await
+        let voted = timeout_at(deadline, unless_deadlocked(running)).await;
+        match voted.map_err(|_| self.sessions.timeout_error())? {
+            Ok(voted) => self.conclude(voted, is_first, session, call).await,
+            Err(deadlock) => {
+                drop((session, call));
+                self.give_up(transaction, deadlock).await
+            }
+        }
     }
 
     /// Like [`run`](Self::run), for a branch's first operation, if that can start again: see
@@ -194,10 +205,25 @@ impl<D: Driver> Database<D> {
         operation: impl for<'a> Fn(&'a mut D::Connection) -> BoxFuture<'a, VoteResult>,
     ) -> Result<Preparation, ResourceError> {
         let deadline = self.sessions.deadline();
-        match self.sessions.begin_with(transaction, deadline, operation).await? {
+        let begun = match unless_deadlocked(self.sessions.begin_with(transaction, deadline, operation)).await
+        {
+            Ok(begun) => begun?,
+            Err(deadlock) => return self.give_up(transaction, deadlock).await,
+        };
+        match begun {
             Some((session, call, voted)) => self.conclude(voted, true, session, call).await,
             None => Ok(pool_exhausted()),
         }
+    }
+
+    /// Votes No for the victim of a deadlock. Its call was dropped, so the abort ends its waiting statement.
+    async fn give_up(
+        &self,
+        transaction: TransactionId,
+        deadlock: Reason,
+    ) -> Result<Preparation, ResourceError> {
+        self.abort(transaction).await?;
+        Ok(deadlock.into())
     }
 
     /// Keeps or ends the SQL transaction after an operation.
@@ -436,12 +462,14 @@ impl<D: Driver> Database<D> {
         }
     }
 
-    /// See [`lock_holders`].
+    /// The holders of the locks for which the running call of a branch waits. Empty if the call runs in
+    /// another process.
     pub(crate) async fn lock_holders(
         &self,
         transaction: TransactionId,
     ) -> Result<Vec<LockHolder>, ResourceError> {
-        lock_holders(&self.server, &self.branches, transaction).await
+        let query = lock_waits(&self.server, &self.branches);
+        self.lock_snapshot.holders(transaction, query).await
     }
 
     /// See [`abort_interrupted`].

@@ -346,4 +346,8 @@ impl<R: 'static, D: Driver> ResourceManager for Reservations<R, D> {
         let shares_journal = self.database.shares_journal();
         shares_journal.then(|| Arc::new(ReservationJournal(self.clone())) as _)
     }
+
+    fn waits_for_locks(&self) -> bool {
+        false
+    }
 }

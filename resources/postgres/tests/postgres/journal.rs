@@ -178,7 +178,8 @@ async fn a_promise_costs_one_forced_write() {
     let world = World::at(&server.url("postgres"), "forced").await;
     let elsewhere = World::new("forced_elsewhere").await;
     let shop = Shop::start().await;
-    let other = Process::start(&elsewhere.url, shop.without_folder("blocked", 2)).await;
+    // Its name sorts last, so the leader asks the measured participant first.
+    let other = Process::start(&elsewhere.url, shop.without_folder("waiting", 2)).await;
     let slow = Script::new(&[&wait_for_lock(82)]).bytes();
     let version = "select current_setting('server_version_num')::int";
     let version: i32 = world.client.query_one(version, &[]).await.unwrap().get(0);
@@ -225,7 +226,7 @@ async fn a_promise_costs_one_forced_write() {
             };
             submitted.push(submit_bytes(
                 &shop,
-                [(name, operation), ("blocked", slow.clone())],
+                [(name, operation), ("waiting", slow.clone())],
             ));
             world
                 .wait_until(&format!("select count(*) = {number} from {promised}"))

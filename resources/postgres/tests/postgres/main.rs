@@ -10,6 +10,7 @@ mod all_rules_reserving;
 mod answering;
 mod begins;
 mod bindings;
+mod contention;
 mod crashes;
 mod deferred_triggers;
 mod documented;

@@ -156,6 +156,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
         } = self.shared.as_ref()?;
         Some(Arc::new(PromiseLog::new(inner, promises, refusals, operations)))
     }
+
+    fn waits_for_locks(&self) -> bool {
+        self.inner.waits_for_locks()
+    }
 }
 
 /// The time of each transaction's first decision.

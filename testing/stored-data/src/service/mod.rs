@@ -2,6 +2,7 @@
 //! is a row of the table `effects`, which has no key, so that a repeated effect shows.
 
 pub(crate) mod broker;
+mod gate;
 pub(crate) mod http;
 pub(crate) mod messages;
 pub(crate) mod participants;

@@ -17,6 +17,7 @@ use unanimo_messages::{BoxError, Event, Inbox, Outbox};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
 use unanimo_postgres::{Postgres, PostgresOptions, Vote};
 
+use super::gate::AskedAtOnce;
 use super::messages::message;
 use super::{MARIADB_RECORD, POSTGRES_RECORD};
 use crate::servers::Server;
@@ -263,6 +264,10 @@ async fn start_on_postgres(member: Member, url: &str, options: ParticipantOption
     let mut database = PostgresOptions::new(url, &options);
     (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
     let postgres = Postgres::connect_with(database).await.unwrap();
+    if member.name == GATE.name {
+        let gate = AskedAtOnce(postgres.operation(sell_on_postgres));
+        return (serve(options, gate).await, Holds::None);
+    }
     if !member.reserves {
         return (
             serve(options, postgres.operation(sell_on_postgres)).await,

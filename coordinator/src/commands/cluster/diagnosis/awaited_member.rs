@@ -168,7 +168,7 @@ fn of_errors(
 }
 
 /// Whether failed calls of other transactions explain why `known` waits. While calls fail, the coordinator's
-/// circuit breaker holds back decisions, but not vote requests.
+/// circuit breaker holds back decisions, and admission the vote requests to an unreachable member.
 fn explains(
     health: &v1::ParticipantStatus,
     known: &v1::TransactionStatus,

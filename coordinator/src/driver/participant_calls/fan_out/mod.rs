@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use unanimo_core::{ParticipantId, TransactionInput};
+use unanimo_proto::{ErrorReason, reason_of};
 use unanimo_trace::Span;
 use unanimo_transport::exchange::{self, PendingCall};
 
@@ -47,7 +48,11 @@ pub(crate) enum CallOutcome {
     /// The reply of the member, or its notice that it has applied a Commit.
     Replied(TransactionInput),
     /// The member has not voted, because calls to it fail; they are retried.
-    VoteDelayed(ParticipantId),
+    VoteDelayed {
+        member: ParticipantId,
+        /// Whether the member has refused the call because of its own limits.
+        is_overloaded: bool,
+    },
 }
 
 impl FanOut {
@@ -129,11 +134,14 @@ impl FanOut {
             match reply {
                 Ok(input) => outcomes.push(CallOutcome::Replied(input)),
                 Err(FailedCall { to, failed }) => {
-                    let is_delayed = |failed: &FailedAttempt| !can_fail_over(&failed.error);
-                    if failed.as_ref().is_some_and(is_delayed)
+                    if let Some(FailedAttempt { error, .. }) = &failed
+                        && !can_fail_over(error)
                         && matches!(to.call, MemberCall::Prepare { .. })
                     {
-                        outcomes.push(CallOutcome::VoteDelayed(to.participant.clone()));
+                        outcomes.push(CallOutcome::VoteDelayed {
+                            member: to.participant.clone(),
+                            is_overloaded: reason_of(error) == Some(ErrorReason::Overloaded),
+                        });
                     }
                     self.retry(to, failed);
                 }

@@ -6,7 +6,7 @@ use unanimo_postgres::{BatchReservation, Escrow, EscrowError, Reservations};
 
 pub(crate) use crate::driver::{Connection, execute as run_statement};
 use crate::driver::{Driver, Postgres};
-use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect};
+use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect, run};
 
 pub(crate) type Manager<R> = Reservations<R, Driver>;
 pub(crate) type Holds = unanimo_postgres::Holds<Plans, Driver>;
@@ -38,9 +38,22 @@ pub(crate) async fn connect_reserving(
     url: &str,
     participant: &ParticipantOptions,
 ) -> Reservations<Plans, Driver> {
+    connect_patiently(url, participant).await.reservation(Plans)
+}
+
+/// As [`connect_reserving`], for a service with prepared transactions.
+#[allow(
+    dead_code,
+    reason = "the adapters for sqlx leave out the scenarios that use it"
+)]
+pub(crate) async fn connect_preparing(url: &str, participant: &ParticipantOptions) -> Postgres {
+    connect_patiently(url, participant).await.operation(run)
+}
+
+async fn connect_patiently(url: &str, participant: &ParticipantOptions) -> Postgres {
     let mut options = Options::new(url, participant);
     (options.operation_timeout, options.lock_timeout) = (10 * TIMEOUT, 10 * TIMEOUT);
-    Postgres::connect_with(options).await.unwrap().reservation(Plans)
+    Postgres::connect_with(options).await.unwrap()
 }
 
 pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
