@@ -119,10 +119,15 @@ impl Branches {
         }
     }
 
-    /// The branch whose SQL transaction is on the connection with this id.
-    pub(crate) fn find_by_connection(&self, connection: u32) -> Option<TransactionId> {
+    /// The branch whose call runs on the connection with this id.
+    pub(crate) fn working_on(&self, connection: u32) -> Option<TransactionId> {
+        let found = self.filter(|branch| matches!(branch, Branch::Working(own) if *own == connection));
+        found.first().copied()
+    }
+
+    /// The branch that keeps its locks on the connection with this id, between two calls.
+    pub(crate) fn resting_on(&self, connection: u32) -> Option<TransactionId> {
         let found = self.filter(|branch| match branch {
-            Branch::Working(own) => *own == connection,
             Branch::Open(session) | Branch::Promised(Some(session)) => session.connection_id() == connection,
             _ => false,
         });

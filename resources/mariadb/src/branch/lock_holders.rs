@@ -63,13 +63,15 @@ impl LockHolders {
         session.end();
         let mut waits = WaitsByTransaction::new();
         for (waiter, holder) in rows {
-            let Some(waiter) = database.branches().find_by_connection(waiter) else {
+            let Some(waiter) = database.branches().working_on(waiter) else {
                 continue;
             };
+            // The rows may be old, and connections are reused, so waits between running calls could form a false
+            // cycle. InnoDB ends a real one by itself.
             waits
                 .entry(waiter)
                 .or_default()
-                .push(match database.branches().find_by_connection(holder) {
+                .push(match database.branches().resting_on(holder) {
                     Some(holder) => LockHolder::Transaction(holder),
                     None if holder == 0 => LockHolder::Other("a prepared XA transaction".to_owned()),
                     None => LockHolder::Other(format!("connection {holder} of the database server")),

@@ -189,8 +189,8 @@ async fn galera_supports_reservations_but_not_xa() {
     let world = World::at(&server.url(""), "galera").await;
     world.run(TABLES).await;
     let escrow = Caller::start(connect_escrow(world.options(), accounts()).await.unwrap(), "").await;
-    escrow.votes(0, [debit("ann", 1), debit("bob", 1)]).await;
-    assert_eq!(escrow.commit_all(0..2).await, [true; 2]);
+    escrow.votes(10, [debit("ann", 1), debit("bob", 1)]).await;
+    assert_eq!(escrow.commit_all(10..12).await, [true; 2]);
     let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
     let error = server.xa().await.err().unwrap();
     assert!(
