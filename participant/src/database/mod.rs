@@ -45,7 +45,7 @@ pub use promise_checks::{count_lost, count_reappeared};
 pub use sweep::{abort_interrupted, sweep};
 pub use unanimo_transport::exchange::yield_to_ready_tasks;
 
-pub use crate::resource_manager::queue_deadline;
+pub use crate::resource_manager::{interactive_transaction, queue_deadline};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 

@@ -53,6 +53,12 @@ pub fn queue_deadline(deadline: Instant, operation_timeout: Duration) -> Instant
     begun + time / if is_interactive { 12 } else { 2 }
 }
 
+/// The transaction of the running operation, if it is interactive.
+pub fn interactive_transaction() -> Option<TransactionId> {
+    let transaction = SCOPE.try_with(|scope| scope.is_interactive.then_some(scope.transaction));
+    transaction.ok().flatten()
+}
+
 /// Awaits something that may wait for the locks of other transactions, inside
 /// [`prepare`](crate::ResourceManager::prepare) or [`extend`](crate::ResourceManager::extend). While that
 /// takes long, the leader hears the [`lock_holders`](crate::ResourceManager::lock_holders), and looks for a

@@ -27,7 +27,7 @@ pub use api::{Durable, LockHolder, Preparation, ResourceManager, Settlement};
 pub use binding::{Binding, BindingTable};
 pub(crate) use binding::{BindingFile, BindingGuard};
 pub(crate) use call_scope::CallScope;
-pub use call_scope::{queue_deadline, unless_deadlocked};
+pub use call_scope::{interactive_transaction, queue_deadline, unless_deadlocked};
 pub(crate) use calls::{PrepareAttempt, ResourceCalls};
 pub(crate) use ended_transactions::EndedTransactions;
 pub(crate) use lock_waits::LockWaits;

@@ -39,9 +39,8 @@ pub struct PostgresOptions {
     /// If so, its journal is in the database, and several processes may serve it.
     pub shares_journal: bool,
     /// Maximum connections for operations. An interactive transaction occupies a connection from its first
-    /// operation to its vote. Default
-    /// 16. If this field and `finishing_connections` have their defaults, they shrink to fit a low connection
-    ///     limit of the server.
+    /// operation to its vote. If this field and `finishing_connections` have their defaults, they shrink to
+    /// fit a low connection limit of the server. Default 16.
     pub connections: usize,
     /// Maximum connections for commits, aborts and recovery, which operations never use. The server's group
     /// commit combines the forced writes of several connections. A service with reservations has a second

@@ -54,7 +54,7 @@ pub use drivers::{CachingClient, StatementCache};
 pub use drivers::{MariaDbConnection, MariaDbConnector};
 #[cfg(feature = "postgres")]
 pub use drivers::{PostgresConnection, PostgresConnector};
-pub use pool::{Dialer, Lease, Pool, pool_size};
+pub use pool::{Dialer, Lease, Permit, Pool, pool_size};
 pub use schema::Schema;
 pub use sql::{BoxError, Dialect, Sql, Value};
 pub use statement::{FORCE_SYNCHRONOUS_COMMIT, Statement};

@@ -8,7 +8,9 @@ use mysql_async::prelude::{FromRow, FromValue};
 use mysql_async::{Params, Row};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_core::Reason;
-use unanimo_participant::database::{DecisionQueue, EarlierRuns, HoldExpiry, queue_deadline};
+use unanimo_participant::database::{
+    DecisionQueue, EarlierRuns, HoldExpiry, interactive_transaction, queue_deadline,
+};
 use unanimo_participant::{Preparation, ResourceError, TransactionId};
 use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
 use unanimo_sql::mariadb::target::{ConnectionError, Target};
@@ -214,7 +216,10 @@ impl Database {
         loop {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let queue_deadline = queue_deadline(deadline, self.operation_timeout);
-            let Some(permit) = self.operations.permit(queue_deadline).await else {
+            let permit = self
+                .operations
+                .permit_for(interactive_transaction(), queue_deadline);
+            let Some(permit) = permit.await else {
                 return Ok(None);
             };
             self.decision_queue.admit_reservation(queue_deadline).await?;

@@ -9,9 +9,10 @@ use std::sync::{Arc, OnceLock};
 
 use mysql_async::prelude::FromRow;
 use mysql_async::{Params, Row};
-use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit};
+use tokio::sync::OwnedMutexGuard;
 use unanimo_participant::TransactionId;
 use unanimo_sql::BoxError;
+use unanimo_sql::Permit;
 use unanimo_sql::loan::mariadb::RELEASE_GUARD;
 use unanimo_sql::mariadb::checked::CheckedConnection;
 use unanimo_sql::mariadb::sql::Sql;
@@ -183,7 +184,7 @@ impl Session {
     }
 
     /// Keeps the connection's slot in the pool taken, even after this session is dropped.
-    pub(crate) fn permit(&self) -> Arc<OwnedSemaphorePermit> {
+    pub(crate) fn permit(&self) -> Arc<Permit> {
         self.lease.permit()
     }
 

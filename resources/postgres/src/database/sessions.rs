@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, Either, maybe_done, select};
 use tokio::time::{Instant, timeout, timeout_at};
 use unanimo_participant::database::queries::VoteResult;
-use unanimo_participant::database::{DecisionQueue, queue_deadline};
+use unanimo_participant::database::{DecisionQueue, interactive_transaction, queue_deadline};
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::postgres::driver::Driver;
 use unanimo_sql::postgres::target::ConnectionError;
@@ -159,7 +159,7 @@ impl<D: Driver> Sessions<D> {
         // Both are cancel-safe.
         let permit = tokio::select! {
             biased;
-            permit = self.operations.permit(queue_deadline) => permit,
+            permit = self.operations.permit_for(interactive_transaction(), queue_deadline) => permit,
             () = self.prepared_watch.until_prepared(&self.server, transaction), if self.shares_journal() => {
                 return Err(ResourceError::elsewhere());
             }

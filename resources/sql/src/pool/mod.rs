@@ -9,6 +9,7 @@
 
 mod idle_connections;
 mod login_watch;
+mod seniority;
 mod spare_connections;
 
 use std::error::Error;
@@ -19,10 +20,12 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
+use unanimo_core::TransactionId;
 
 use idle_connections::IdleConnections;
 pub use idle_connections::pool_size;
 use login_watch::LoginWatch;
+use seniority::{Place, SeniorityQueue};
 use spare_connections::SpareConnections;
 
 /// Opens and probes the connections of a [`Pool`].
@@ -70,6 +73,7 @@ pub struct Pool<D: Dialer> {
     opened: AtomicUsize,
     logins: LoginWatch,
     permits: Arc<Semaphore>,
+    seniority: SeniorityQueue,
     idle: Arc<IdleConnections<IdleConnection<D::Connection>>>,
 }
 
@@ -88,7 +92,13 @@ pub struct Lease<C> {
     pub was_idle: bool,
     idle_time: Duration,
     idle: Arc<IdleConnections<IdleConnection<C>>>,
-    permit: Arc<OwnedSemaphorePermit>,
+    permit: Arc<Permit>,
+}
+
+/// The right to use one connection of a [`Pool`], until it is dropped.
+pub struct Permit {
+    _slot: OwnedSemaphorePermit,
+    _place: Option<Place>,
 }
 
 impl<D: Dialer> Pool<D> {
@@ -113,6 +123,7 @@ impl<D: Dialer> Pool<D> {
             opened: AtomicUsize::new(0),
             logins: LoginWatch::default(),
             permits: Arc::new(Semaphore::new(size)),
+            seniority: SeniorityQueue::new(size),
             idle: Arc::default(),
         }
     }
@@ -157,9 +168,25 @@ impl<D: Dialer> Pool<D> {
     }
 
     /// Waits until fewer than `size` connections are in use. None if the deadline passes first.
-    pub async fn permit(&self, deadline: Instant) -> Option<OwnedSemaphorePermit> {
-        let acquired = timeout_at(deadline, Arc::clone(&self.permits).acquire_owned()).await;
-        acquired.ok()?.ok()
+    pub async fn permit(&self, deadline: Instant) -> Option<Permit> {
+        self.permit_for(None, deadline).await
+    }
+
+    /// Like [`permit`](Self::permit). An `interactive` transaction keeps the connection while it waits for
+    /// other services, so those are served by age: two pools then do not wait for each other.
+    pub async fn permit_for(&self, interactive: Option<TransactionId>, deadline: Instant) -> Option<Permit> {
+        let acquiring = async {
+            let place = match interactive {
+                Some(transaction) => Some(self.seniority.enter(transaction).await),
+                None => None,
+            };
+            let slot = Arc::clone(&self.permits).acquire_owned().await.ok()?;
+            Some(Permit {
+                _slot: slot,
+                _place: place,
+            })
+        };
+        timeout_at(deadline, acquiring).await.ok()?
     }
 
     /// Returns an idle connection or opens one. `probe_timeout` limits the check of an idle connection, and
@@ -170,7 +197,7 @@ impl<D: Dialer> Pool<D> {
     /// The login has failed, and no connection in use was released soon after.
     pub async fn lease(
         &self,
-        permit: OwnedSemaphorePermit,
+        permit: Permit,
         probe_timeout: Duration,
     ) -> Result<Lease<D::Connection>, D::Error> {
         let is_closed = |idle: &IdleConnection<D::Connection>| D::is_closed(&idle.connection);
@@ -241,7 +268,7 @@ impl<D: Dialer> Pool<D> {
     /// Whether the pool's size is the only reason that it cannot open another connection. After a failed
     /// login, closing a connection would not help.
     pub fn is_exhausted(&self) -> bool {
-        self.permits.available_permits() == 0 && !self.logins.has_failed()
+        (self.permits.available_permits() == 0 || self.seniority.is_full()) && !self.logins.has_failed()
     }
 }
 
@@ -267,7 +294,7 @@ impl<C> Lease<C> {
     }
 
     /// Keeps the connection's slot in the pool taken, even after this lease is dropped.
-    pub fn permit(&self) -> Arc<OwnedSemaphorePermit> {
+    pub fn permit(&self) -> Arc<Permit> {
         Arc::clone(&self.permit)
     }
 }
