@@ -102,7 +102,7 @@ struct Lane {
     owed: usize,
     /// Its last answer, or the time since which it owes votes if that is later.
     heard_at: Duration,
-    is_silent: bool,
+    health: Health,
     is_being_probed: bool,
     /// None until a probe has told, which counts as true.
     waits_for_locks: Option<bool>,
@@ -111,6 +111,17 @@ struct Lane {
     head_starts: usize,
     /// The routes whose first transaction waits for this participant, in the order of their turns.
     parked: VecDeque<Members>,
+}
+
+/// A participant that does not answer is silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Health {
+    #[default]
+    Answering,
+    /// It owes votes and gives none, as when it is paused, or slow and overloaded.
+    Late,
+    /// A call or a probe has failed.
+    Failed,
 }
 
 /// The transactions with one set of members.
@@ -210,7 +221,7 @@ impl<W> Admission<W> {
         };
         pass.seats[index].stage = Stage::Voted;
         let lane = self.lane(voter);
-        (lane.heard_at, lane.is_silent) = (now, false);
+        (lane.heard_at, lane.health) = (now, Health::Answering);
         match vote {
             // A quick No may have bypassed the participant's queue.
             Vote::No { .. } => lane.window.record_if_slow(at, now),
@@ -260,7 +271,8 @@ impl<W> Admission<W> {
             let lane = self.lane(member);
             lane.head_starts -= usize::from(std::mem::take(has_head_start));
             if now.saturating_sub(lane.heard_at) >= LATE_AFTER / 2 {
-                self.note_failed_call(member);
+                lane.health = lane.health.max(Health::Late);
+                self.probe(member);
             }
         }
         for member in &pass.members {
@@ -271,7 +283,7 @@ impl<W> Admission<W> {
     /// Makes a participant silent.
     pub fn note_failed_call(&mut self, participant: &ParticipantId) {
         if let Some(lane) = self.lanes.get_mut(participant) {
-            lane.is_silent = true;
+            lane.health = Health::Failed;
             self.probe(participant);
         }
     }
@@ -287,7 +299,7 @@ impl<W> Admission<W> {
     /// another program may serve it.
     pub fn note_registration(&mut self, participant: &ParticipantId, now: Duration) {
         if let Some(lane) = self.lanes.get_mut(participant) {
-            (lane.waits_for_locks, lane.is_silent) = (None, false);
+            (lane.waits_for_locks, lane.health) = (None, Health::Answering);
             self.wake(participant, now);
         }
     }
@@ -295,7 +307,7 @@ impl<W> Admission<W> {
     /// Ends a probe that the participant has answered.
     pub fn note_answer(&mut self, participant: &ParticipantId, waits_for_locks: bool, now: Duration) {
         let lane = self.lane(participant);
-        (lane.heard_at, lane.is_silent, lane.is_being_probed) = (now, false, false);
+        (lane.heard_at, lane.health, lane.is_being_probed) = (now, Health::Answering, false);
         lane.waits_for_locks = Some(waits_for_locks);
         self.wake(participant, now);
     }
@@ -303,7 +315,10 @@ impl<W> Admission<W> {
     /// Returns whether the driver has to repeat a failed probe, because transactions wait for it.
     pub fn note_failed_probe(&mut self, participant: &ParticipantId) -> bool {
         let lane = self.lane(participant);
-        lane.is_being_probed = lane.is_silent && !lane.parked.is_empty();
+        if lane.is_silent() {
+            lane.health = Health::Failed;
+        }
+        lane.is_being_probed = lane.is_silent() && !lane.parked.is_empty();
         lane.is_being_probed
     }
 
@@ -330,15 +345,18 @@ impl<W> Admission<W> {
     }
 
     fn silent<'a>(&self, members: &'a Members) -> impl Iterator<Item = &'a ParticipantId> {
-        members.iter().filter(|member| self.lanes[*member].is_silent)
+        members.iter().filter(|member| self.lanes[*member].is_silent())
     }
 
-    /// The member whose full window keeps these transactions waiting, unless a member is silent.
+    /// The member whose full window keeps these transactions waiting, unless a member has failed. A slow member
+    /// is late again and again, and its queue would grow until every transaction in it times out.
     pub fn bottleneck(&self, members: &Members) -> Option<&ParticipantId> {
         let parked_at = self.routes.get(members)?.parked_at.as_ref()?;
         let lane = &self.lanes[parked_at];
-        let is_full = lane.head_starts == 0 || lane.owed >= lane.window.limit();
-        (is_full && self.silent(members).next().is_none()).then_some(parked_at)
+        let is_closed = lane.head_starts > 0 || self.silent(members).next().is_some();
+        let is_full = !is_closed || lane.owed >= lane.window.limit();
+        let has_failed = |member| self.lanes[member].health == Health::Failed;
+        (is_full && !members.iter().any(has_failed)).then_some(parked_at)
     }
 
     fn lane(&mut self, participant: &ParticipantId) -> &mut Lane {
@@ -383,7 +401,7 @@ impl<W> Admission<W> {
     /// The member for which the first transaction of a route has to wait.
     fn find_obstacle(&mut self, members: &Members) -> Option<ParticipantId> {
         let heeds_head_starts = self.contends(members) && !mutants::is_on(Mutant::M50);
-        let is_closed = |lane: &Lane| lane.is_silent || (heeds_head_starts && lane.head_starts > 0);
+        let is_closed = |lane: &Lane| lane.is_silent() || (heeds_head_starts && lane.head_starts > 0);
         if let Some(closed) = members.iter().find(|member| is_closed(&self.lanes[*member])) {
             return Some(closed.clone());
         }
@@ -403,7 +421,7 @@ impl<W> Admission<W> {
     fn park(&mut self, members: &Members, at: ParticipantId) {
         let lane = self.lane(&at);
         lane.parked.push_back(members.clone());
-        if lane.is_silent {
+        if lane.is_silent() {
             self.probe(&at);
         }
         self.route(members).parked_at = Some(at);
@@ -444,7 +462,7 @@ impl<W> Admission<W> {
         let mut refused = 0;
         loop {
             let lane = self.lane(participant);
-            if lane.is_silent || refused >= lane.parked.len() {
+            if lane.is_silent() || refused >= lane.parked.len() {
                 return;
             }
             if lane.owed >= lane.window.limit() {
@@ -474,6 +492,10 @@ impl<W> Admission<W> {
 }
 
 impl Lane {
+    fn is_silent(&self) -> bool {
+        self.health != Health::Answering
+    }
+
     fn locks(&self) -> bool {
         self.waits_for_locks != Some(false)
     }

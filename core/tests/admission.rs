@@ -12,6 +12,7 @@ use unanimo_core::{Members, ParticipantId, Vote};
 /// Times are in microseconds.
 const SECOND: u64 = 1_000_000;
 const PATIENCE: u64 = SECOND / 2;
+const LONGEST_PROBE: u64 = 300_000;
 const TIMEOUT: u64 = 10 * SECOND;
 /// The results count from here to the end.
 const WARM_UP: u64 = 30 * SECOND;
@@ -30,6 +31,7 @@ enum Event {
     Votes { transaction: usize, member: usize },
     RunsOutOfPatience(usize),
     IsLate(usize),
+    AnswersProbe(usize),
     TimesOut(usize),
 }
 
@@ -139,6 +141,7 @@ impl World {
                 let pass = self.running.get_mut(&transaction)?.stage.as_mut().ok()?;
                 self.admission.note_late(pass, now);
             }
+            Event::AnswersProbe(member) => self.admission.note_answer(&name(member), true, now),
             Event::TimesOut(transaction) => self.end(transaction)?.timeouts += 1,
         }
         Some(())
@@ -202,10 +205,12 @@ impl World {
                     self.running.get_mut(&transaction).unwrap().stage = Ok(pass);
                     self.ask_if_admitted(transaction);
                 }
-                AdmissionEffect::Probe(member) if self.services[number(&member)].1(self.now, 0).is_some() => {
-                    self.admission.note_answer(&member, true, self.time());
+                // A probe writes to the database, so it is as slow as an operation.
+                AdmissionEffect::Probe(member) => {
+                    if let Some(work) = self.services[number(&member)].1(self.now, 0) {
+                        self.after(work.min(LONGEST_PROBE), Event::AnswersProbe(number(&member)));
+                    }
                 }
-                AdmissionEffect::Probe(_) => {}
             }
         }
         self.execute_effects();
@@ -233,6 +238,7 @@ fn an_overloaded_participant_works_at_its_capacity_and_nothing_times_out() {
     for (service, capacity) in [
         (SLOW, 80),
         (serial, 4),
+        (Service(2, |_, _| Some(500_000)), 4),
         (varying, 80),
         (slowing_down, 80),
         (hot_row, 200),
