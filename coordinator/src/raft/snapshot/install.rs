@@ -157,32 +157,25 @@ impl<'a> Changes<'a> {
 
     /// Removes the table's keys in `from..until` that are not in `kept`, which is sorted. Leaves out bindings.
     fn remove_missing(&mut self, from: &[u8], until: &[u8], kept: &[Pair]) -> io::Result<()> {
-        let mut from = from.to_vec();
-        loop {
-            let page = self
-                .table
-                .scan(&from, Some(until), PAGE)
-                .map_err(io::Error::other)?;
-            let Some((last, _)) = page.last() else {
-                return Ok(());
-            };
-            from = [last, [0].as_slice()].concat();
-            for (key, _) in page {
+        for_each_entry(
+            self.table,
+            (from, until),
+            |key, _| -> Result<(), ReadTableError> {
                 let belongs = [RECORDS, REVOKED, REGISTRATIONS, AUDIT]
                     .iter()
                     .any(|(prefix, _)| key.starts_with(prefix));
                 if !belongs || kept.binary_search_by(|(kept, _)| kept.cmp(&key)).is_ok() {
-                    continue;
+                    return Ok(());
                 }
                 self.bytes += 2 * key.len();
                 if key.starts_with(RECORDS.0) {
-                    self.batch
-                        .remove(unended_key(transaction_of(&key).map_err(io::Error::other)?));
+                    self.batch.remove(unended_key(transaction_of(&key)?));
                 }
                 self.batch.remove(key);
-                self.flush_if_large()?;
-            }
-        }
+                self.flush_if_large()
+            },
+        )
+        .map_err(io::Error::other)
     }
 
     /// Removes a key of [`BINDINGS`] and its index entry.
