@@ -183,6 +183,14 @@ impl Driver {
         self.shared.usage.limits()
     }
 
+    /// Refuses a new transaction while this node knows of a low disk.
+    pub(crate) fn check_disks(&self) -> Result<(), DriverError> {
+        match self.is_ready() {
+            true => self.shared.low_disk.check(),
+            false => retention::low_disk::check_own(&self.shared),
+        }
+    }
+
     /// Whether this node leads and has applied all earlier decisions.
     pub(crate) fn is_ready(&self) -> bool {
         self.shared.leader.term().is_ok()

@@ -117,6 +117,15 @@ async fn a_low_disk_of_a_follower_refuses_only_new_transactions() {
     );
     let refusal = submit(&cluster, &new_request(&a, "new")).await.unwrap_err();
     assert_eq!(reason_of(&refusal), Some(ErrorReason::DiskLow));
+    // An interactive transaction hears of it before it takes locks.
+    for node in [leader, low] {
+        let begin = v1::BeginRequest {
+            cluster: "test".into(),
+            ..Default::default()
+        };
+        let refusal = cluster.coordinator(node).await.begin(begin).await.unwrap_err();
+        assert_eq!(reason_of(&refusal), Some(ErrorReason::DiskLow));
+    }
 
     for request in [&known[0], &known[1], &new_request(&a, "known")] {
         assert!(is_commit(submit(&cluster, request).await.unwrap()));

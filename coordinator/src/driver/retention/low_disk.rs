@@ -29,14 +29,7 @@ pub(in crate::driver) struct LowDisk(RwLock<Option<(NodeId, DiskSpace)>>);
 impl LowDisk {
     /// Refuses a new transaction while a disk is low.
     pub(in crate::driver) fn check(&self) -> Result<(), DriverError> {
-        match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
-            None => Ok(()),
-            Some((node, space)) => Err(DriverError::DiskLow {
-                node,
-                available: space.available,
-                reserve: space.reserve,
-            }),
-        }
+        refuse(*self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn set(&self, low: Option<(NodeId, DiskSpace)>) {
@@ -52,6 +45,22 @@ impl LowDisk {
             (None, None) | (Some(_), Some(_)) => {}
         }
     }
+}
+
+/// Refuses a new transaction at a follower, which knows only its own disk.
+pub(in crate::driver) fn check_own(shared: &DriverState) -> Result<(), DriverError> {
+    let own = shared.replica.disk().latest();
+    refuse((own.size > 0 && own.is_low()).then(|| (shared.replica.status().node, own)))
+}
+
+fn refuse(low: Option<(NodeId, DiskSpace)>) -> Result<(), DriverError> {
+    low.map_or(Ok(()), |(node, space)| {
+        Err(DriverError::DiskLow {
+            node,
+            available: space.available,
+            reserve: space.reserve,
+        })
+    })
 }
 
 /// Polls the disks of the voters while this node leads.

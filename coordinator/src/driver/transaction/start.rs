@@ -120,7 +120,11 @@ impl DriverState {
         request: &CommitRequest<'_>,
         voting_timeout: &mut Duration,
     ) -> Result<InFlightSlot, DriverError> {
-        self.low_disk.check()?;
+        // An interactive transaction is checked when it begins. Here it has its locks, and its abort would take
+        // as much room.
+        if request.operations().is_some() {
+            self.low_disk.check()?;
+        }
         let mut slot = self.admit(request.members(), request.operation_bytes())?;
         if request.operations().is_some() {
             let mut place = self.gate.enter(request.members())?;

@@ -102,6 +102,7 @@ impl Coordinator for CoordinatorService {
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
         counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
+            self.driver.check_disks()?;
             let per_second = self.driver.limits().begins_per_second;
             self.begins.take(per_second)?;
             let Some(transaction) = self.new_id()? else {
