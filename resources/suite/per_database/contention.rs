@@ -40,7 +40,11 @@ pub(crate) async fn serve_two(shop: &Shop, world: &World) -> [(String, Participa
     [serve(1).await, serve(2).await]
 }
 
-async fn call(transaction: &InteractiveTransaction, (at, counter): (&Participant, u8)) -> Result<(), Status> {
+async fn call(
+    transaction: &InteractiveTransaction,
+    (at, counter): (&Participant, u8),
+    count: fn(u8) -> Bytes,
+) -> Result<(), Status> {
     let method = service_fn(move |request: Request<()>| async move {
         let enlistment = Enlistment::of(&tonic::Request::from_http(request))
             .unwrap()
@@ -56,16 +60,21 @@ async fn call(transaction: &InteractiveTransaction, (at, counter): (&Participant
 }
 
 /// Each of two transactions takes one counter, and then wants the other's. Returns the refusal of the victim.
-pub(crate) async fn deadlock(shop: &Shop, world: &World, calls: [[(&Participant, u8); 2]; 2]) -> Status {
+pub(crate) async fn deadlock(
+    shop: &Shop,
+    world: &World,
+    calls: [[(&Participant, u8); 2]; 2],
+    count: fn(u8) -> Bytes,
+) -> Status {
     let client = shop.client();
     let mut transactions = Vec::new();
     for [first, second] in calls {
         let transaction = client.begin(5 * TIMEOUT).await.unwrap();
-        call(&transaction, first).await.unwrap();
+        call(&transaction, first, count).await.unwrap();
         transactions.push((transaction, second));
     }
     let ends = transactions.into_iter().map(async |(transaction, second)| {
-        let called = call(&transaction, second).await;
+        let called = call(&transaction, second, count).await;
         match &called {
             Ok(()) => assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit),
             Err(_) => drop(transaction.abort(TIMEOUT).await.unwrap()),
@@ -119,6 +128,7 @@ async fn of_two_interactive_transactions_in_opposite_orders_one_aborts() {
         &shop,
         &world,
         [[(north, 1), (south, 2)], [(south, 2), (north, 1)]],
+        count,
     )
     .await;
     assert!(refusal.message().contains("busy: deadlock"), "{refusal}");
@@ -132,6 +142,7 @@ async fn a_deadlock_within_one_service_has_one_victim() {
         &shop,
         &world,
         [[(north, 1), (north, 2)], [(north, 2), (north, 1)]],
+        count,
     )
     .await;
     assert!(refusal.message().contains("busy"), "{refusal}");

@@ -8,7 +8,7 @@ use unanimo_core::{Reason, RequestHash, Vote};
 use unanimo_participant::database::reservations::{
     Member, NewPromise, Request, Setback, method_timeout, steps,
 };
-use unanimo_participant::{ResourceError, TransactionId};
+use unanimo_participant::{ResourceError, TransactionId, unless_deadlocked};
 use unanimo_sql::postgres::driver::Driver;
 
 use super::Reservations;
@@ -48,11 +48,26 @@ impl<R: 'static, D: Driver> Reservations<R, D> {
         }
         let mut own = self.steps(&mut session);
         let within = method_timeout(batch.len(), deadline.saturating_duration_since(Instant::now()));
-        let voted = timeout(within, steps::reserve(&mut own, batch, request)).await;
+        let reserving = async {
+            let reserving = steps::reserve(&mut own, batch, request);
+            // The members of a larger batch run alone after its lock timeout.
+            match batch.len() {
+                1 => unless_deadlocked(reserving).await,
+                _ => Ok(reserving.await),
+            }
+        };
+        let voted = timeout(within, reserving).await;
         let before_commit = own.before_commit();
         let votes = match voted.map_err(|_| sessions.timeout_error())? {
-            Ok(votes) => votes,
-            Err(failure) => return self.roll_back(failure, session, vec![call]).await,
+            Ok(Ok(votes)) => votes,
+            Ok(Err(failure)) => return self.roll_back(failure, session, vec![call]).await,
+            Err(deadlock) => {
+                let application = session.application.clone();
+                drop(session);
+                self.database.server().end_connection(&application).await?;
+                call.finish(None);
+                return Ok(Err(Setback::RolledBack(deadlock)));
+            }
         };
         if self.shared.service.may_commit(&votes) {
             let voters = batch.iter().zip(&votes);

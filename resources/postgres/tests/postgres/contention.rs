@@ -8,7 +8,7 @@ use unanimo_client::{AbortReason, Cause, Decision, Outcome};
 use unanimo_postgres::{PostgresOptions, Vote};
 
 use crate::cluster::Shop;
-use crate::dialect::connect_preparing;
+use crate::dialect::{connect_preparing, connect_reserving, plan};
 use crate::driver::Postgres;
 use crate::per_database::contention::{count, counters, deadlock, serve_two};
 use crate::suite::cluster::submit_bytes;
@@ -32,7 +32,31 @@ async fn a_deadlock_is_found_although_holder_and_waiter_are_in_different_process
         unreachable!()
     };
     let calls = [[(north, 1), (south, 2)], [(other_south, 2), (other_north, 1)]];
-    let refusal = deadlock(&shop, &world, calls).await;
+    let refusal = deadlock(&shop, &world, calls, count).await;
+    assert!(refusal.message().contains("busy: deadlock"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deadlock_between_open_reservations_has_one_victim() {
+    let (world, shop) = (counters("reserved").await, Shop::start().await);
+    let serve = async |name, port| {
+        let options = shop.without_folder(name, port);
+        let manager = connect_reserving(&world.url, &options).await;
+        shop.serve(options, manager).await
+    };
+    let (north, south) = (
+        &serve("reserved-north", 1).await,
+        &serve("reserved-south", 2).await,
+    );
+    let calls = [[(north, 1), (south, 2)], [(south, 2), (north, 1)]];
+    let reserve = |id| {
+        plan([
+            &[&format!("update counters set n = n + 1 where id = {id}")],
+            &[],
+            &[],
+        ])
+    };
+    let refusal = deadlock(&shop, &world, calls, reserve).await;
     assert!(refusal.message().contains("busy: deadlock"), "{refusal}");
 }
 
