@@ -205,6 +205,9 @@ async fn an_unsuitable_table_is_refused_at_the_start() {
     let table = "create table loose (id int, code int unique, price decimal(9, 2) not null, units int, \
                  pending_debits int not null, pending_credits int not null, unique (id, code))";
     world.run(table).await;
+    world
+        .run("create table short (id varchar(36), name varchar(35), cents bigint not null)")
+        .await;
     let loose = |key, balance| Escrow::new("loose", key, balance);
     for (escrow, says) in [
         (
@@ -225,6 +228,14 @@ async fn an_unsuitable_table_is_refused_at_the_start() {
         (
             accounts().ledger("ledger", ["id", "cents", "name"]),
             "ledger.cents must have the type of name",
+        ),
+        (
+            accounts().ledger("short", ["name", "id", "cents"]),
+            "short.name must be a UUID, or text of at least 36",
+        ),
+        (
+            accounts().ledger("short", ["id", "name", "cents"]),
+            "short.name must have the type of name, and at least its size",
         ),
         (loose("id", "units"), "loose.id needs a primary key"),
         (

@@ -23,11 +23,20 @@ const READ_COLUMNS: &str = "select c.column_name, c.data_type, c.column_type, c.
      (select t.engine from information_schema.tables t where t.table_schema = coalesce(:base, database()) and t.table_name = :name), \
      (select min(single.name) from (select index_name as name, min(column_name) as part from information_schema.statistics \
      where table_schema = coalesce(:base, database()) and table_name = :name and non_unique = 0 \
-     group by index_name having count(*) = 1 and count(sub_part) = 0) single where single.part = c.column_name) \
+     group by index_name having count(*) = 1 and count(sub_part) = 0) single where single.part = c.column_name), \
+     c.character_maximum_length \
      from information_schema.columns c where c.table_schema = coalesce(:base, database()) and c.table_name = :name";
 
 /// A row of [`READ_COLUMNS`].
-type ColumnRow = (String, String, String, String, Option<String>, Option<String>);
+type ColumnRow = (
+    String,
+    String,
+    String,
+    String,
+    Option<String>,
+    Option<String>,
+    Option<u64>,
+);
 
 /// Checks the tables of the service.
 pub(crate) async fn check_tables(target: &Target, escrow: Escrow) -> Result<EscrowTable, EscrowError> {
@@ -49,7 +58,7 @@ async fn read_columns(connection: &mut Conn, table: &str) -> Result<Vec<Column>,
         .map_or((None, table), |(base, name)| (Some(base), name));
     let rows = connection.exec(READ_COLUMNS, params! { base, name });
     let rows: Vec<ColumnRow> = with_timeout(rows).await?.map_err(unavailable)?;
-    let read = |(name, type_, full_type, is_nullable, engine, unique_index): ColumnRow| {
+    let read = |(name, type_, full_type, is_nullable, engine, unique_index, length): ColumnRow| {
         if engine.as_deref() != Some("InnoDB") {
             return Err(EscrowError::Unsuitable(format!(
                 "{table} must be a table of the engine InnoDB"
@@ -57,7 +66,7 @@ async fn read_columns(connection: &mut Conn, table: &str) -> Result<Vec<Column>,
         }
         Ok(Column {
             name,
-            type_: column_type(&type_, &full_type),
+            type_: column_type(&type_, &full_type, length),
             is_nullable: is_nullable == "YES",
             unique_index,
         })
@@ -65,14 +74,14 @@ async fn read_columns(connection: &mut Conn, table: &str) -> Result<Vec<Column>,
     rows.into_iter().map(read).collect()
 }
 
-fn column_type(type_: &str, full_type: &str) -> ColumnType {
+fn column_type(type_: &str, full_type: &str, length: Option<u64>) -> ColumnType {
     let bits = match type_ {
         "tinyint" => 8,
         "smallint" => 16,
         "mediumint" => 24,
         "int" => 32,
         "bigint" => 64,
-        "char" | "varchar" => return ColumnType::Text,
+        "char" | "varchar" => return ColumnType::Text(length.unwrap_or_default()),
         "uuid" => return ColumnType::Uuid,
         "binary" if full_type == "binary(16)" => return ColumnType::BinaryUuid,
         _ => return ColumnType::Other,
@@ -97,7 +106,7 @@ fn literal(table: &EscrowTable, key: &str) -> String {
     match table.key_type {
         ColumnType::Integer(..) => key.to_owned(),
         ColumnType::Uuid => format!("'{key}'"),
-        ColumnType::Text | ColumnType::BinaryUuid | ColumnType::Other => {
+        ColumnType::Text(_) | ColumnType::BinaryUuid | ColumnType::Other => {
             format!("_utf8mb4 {}", bytes_literal(key.as_bytes()))
         }
     }

@@ -33,20 +33,22 @@ async fn read_columns(server: &Server, table: &str) -> Result<Vec<Column>, Resou
     let query = format!(
         "select attname, (case typtype when 'd' then typbasetype else atttypid end)::regtype, attnotnull, \
          (select min(indexrelid::regclass::text) from pg_index where indrelid = attrelid and indisunique and indisvalid \
-         and indnkeyatts = 1 and indkey[0] = attnum and indpred is null) \
+         and indnkeyatts = 1 and indkey[0] = attnum and indpred is null), \
+         information_schema._pg_char_max_length(information_schema._pg_truetypid(pg_attribute, pg_type), \
+         information_schema._pg_truetypmod(pg_attribute, pg_type)) \
          from pg_attribute join pg_type on pg_type.oid = atttypid \
          where attrelid = to_regclass({}) and attnum > 0 and not attisdropped",
         literal(&table_name(table))
     );
     let read = |row: &SimpleQueryRow| {
-        let [name, type_, is_required, index] = [0, 1, 2, 3].map(|index| column(Some(row), index));
+        let [name, type_, is_required, index, length] = [0, 1, 2, 3, 4].map(|index| column(Some(row), index));
         Column {
             name: name.to_owned(),
             type_: match type_ {
                 "smallint" => ColumnType::Integer(i16::MIN.into(), i16::MAX.into()),
                 "integer" => ColumnType::Integer(i32::MIN.into(), i32::MAX.into()),
                 "bigint" => ColumnType::Integer(i64::MIN, i64::MAX),
-                "text" | "character varying" => ColumnType::Text,
+                "text" | "character varying" => ColumnType::Text(length.parse().unwrap_or(u64::MAX)),
                 "uuid" => ColumnType::Uuid,
                 _ => ColumnType::Other,
             },
@@ -66,7 +68,7 @@ fn key_array(table: &EscrowTable) -> &'static str {
     match table.key_type {
         ColumnType::Integer(..) => "bigint[]",
         ColumnType::Uuid => "uuid[]",
-        ColumnType::Text | ColumnType::BinaryUuid | ColumnType::Other => "text[]",
+        ColumnType::Text(_) | ColumnType::BinaryUuid | ColumnType::Other => "text[]",
     }
 }
 

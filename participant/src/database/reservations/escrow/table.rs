@@ -15,8 +15,8 @@ const MAX_KEY_BYTES: usize = 3072;
 pub enum ColumnType {
     /// A whole number with this lowest and highest value.
     Integer(i64, i64),
-    /// Characters.
-    Text,
+    /// At most this number of characters.
+    Text(u64),
     /// The database's own type for UUIDs.
     Uuid,
     /// Sixteen bytes, in which MySQL's users store UUIDs.
@@ -157,17 +157,28 @@ impl EscrowTable {
     fn add_ledger(&mut self, ledger: &Catalogue<'_>, columns: &[String; 3]) -> Result<(), EscrowError> {
         let (name, [transaction, key, amount]) = (ledger.0, columns);
         let transaction_type = ledger.column(transaction)?.type_;
-        if matches!(transaction_type, ColumnType::Integer(..) | ColumnType::Other) {
-            return unsuitable(format!("{name}.{transaction} must be a UUID or text"));
+        if matches!(
+            transaction_type,
+            ColumnType::Integer(..) | ColumnType::Text(..36) | ColumnType::Other
+        ) {
+            return unsuitable(format!(
+                "{name}.{transaction} must be a UUID, or text of at least 36 characters"
+            ));
         }
         let holds_keys = match (ledger.column(key)?.type_, self.key_type) {
             (ColumnType::Integer(low, high), ColumnType::Integer(lowest, highest)) => {
                 low <= lowest && high >= highest
             }
+            (ColumnType::Text(length), ColumnType::Text(longest)) => {
+                length >= longest.min(MAX_KEY_BYTES as u64)
+            }
             (own, keys) => own == keys,
         };
         if !holds_keys {
-            return unsuitable(format!("{name}.{key} must have the type of {}", self.escrow.key));
+            return unsuitable(format!(
+                "{name}.{key} must have the type of {}, and at least its size",
+                self.escrow.key
+            ));
         }
         let (lowest, highest) = ledger.range(amount)?;
         if lowest == 0 {
@@ -188,7 +199,7 @@ impl EscrowTable {
         };
         match self.key_type {
             ColumnType::Integer(..) => text.parse::<i64>().ok().map(|number| number.to_string()),
-            ColumnType::Text => (text.len() <= MAX_KEY_BYTES && !text.contains('\0')).then_some(text),
+            ColumnType::Text(_) => (text.len() <= MAX_KEY_BYTES && !text.contains('\0')).then_some(text),
             ColumnType::Uuid => is_uuid(&text).then(|| text.to_ascii_lowercase()),
             ColumnType::BinaryUuid | ColumnType::Other => None,
         }
