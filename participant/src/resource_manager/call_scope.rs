@@ -41,16 +41,25 @@ impl CallScope {
 ///
 /// Under overload a queue grows until its waiters time out. If they could wait until their transactions'
 /// deadlines, every connection would serve an aborted transaction. So a one-shot operation may wait for half
-/// of its timeout, or of its branch's remaining time if that is less. An interactive one gets a twelfth,
-/// because the leader has not admitted it: this queue is where it hears of an overload.
+/// of its timeout, or of its branch's remaining time if that is less. An interactive one gets less, because
+/// the leader has not admitted it: this queue is where it hears of an overload.
 pub fn queue_deadline(deadline: Instant, operation_timeout: Duration) -> Instant {
     let begun = deadline - operation_timeout;
-    let scope = SCOPE.try_with(|scope| (scope.deadline, scope.is_interactive));
-    let (branch_deadline, is_interactive) = scope.unwrap_or_default();
+    let branch_deadline = SCOPE.try_with(|scope| scope.deadline).ok().flatten();
     let time = deadline
         .min(branch_deadline.unwrap_or(deadline))
         .saturating_duration_since(begun);
-    begun + time / if is_interactive { 12 } else { 2 }
+    begun + time.mul_f64(interactive_transaction().map_or(0.5, patience))
+}
+
+/// The share of its time for which an interactive transaction queues: a sixteenth, and a little more.
+///
+/// With equal patience, an overloaded service would serve the transaction that is just about to give up, and
+/// that gives up at the next service a moment later. So the random bits of the id draw the extra time, from an
+/// exponential distribution. All services then drop the same transactions, and the others have time to spare.
+fn patience(transaction: TransactionId) -> f64 {
+    let uniform = 1.0 - f64::from(transaction.as_u128() as u32) / 2_f64.powi(32);
+    1.0 / 16.0 - uniform.ln() / 72.0
 }
 
 /// The transaction of the running operation, if it is interactive.
@@ -85,6 +94,9 @@ pub async fn unless_deadlocked<T>(wait: impl Future<Output = T>) -> Result<T, Re
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::Semaphore;
+    use tokio::task::JoinSet;
+    use tokio::time::timeout;
     use unanimo_core::Timestamp;
 
     use super::*;
@@ -96,7 +108,7 @@ mod tests {
         let from_10_to_34 = async || queue_deadline(at(34), Duration::from_secs(24));
         assert_eq!(from_10_to_34().await, at(22));
         for (deadline, is_interactive, expected) in
-            [(60, false, 22), (12, false, 11), (4, false, 10), (60, true, 12)]
+            [(60, false, 22), (12, false, 11), (4, false, 10), (26, true, 11)]
         {
             let scope = CallScope {
                 transaction: TransactionId::new(Timestamp::default(), 0),
@@ -106,5 +118,47 @@ mod tests {
             };
             assert_eq!(scope.enter(from_10_to_34()).await, at(expected), "{deadline}");
         }
+    }
+
+    /// Each of two services has 16 connections, and takes 80 transactions a second. 800 arrive.
+    #[tokio::test(start_paused = true)]
+    async fn two_overloaded_services_serve_the_same_interactive_transactions() {
+        let pools = Arc::new([16, 16].map(Semaphore::new));
+        let mut transactions = JoinSet::new();
+        for number in 0..8_000_u64 {
+            let (pools, random) = (
+                Arc::clone(&pools),
+                number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20,
+            );
+            let patience = patience(TransactionId::new(Timestamp::default(), random.into()));
+            transactions.spawn(async move {
+                sleep(Duration::from_micros(1_250 * number)).await;
+                let call = async |service: usize| {
+                    // The calls arrive, and free their connections, at slightly different times.
+                    let delay = Duration::from_millis((random >> (8 * service)) % 8);
+                    sleep(delay).await;
+                    let patience = Duration::from_secs(10).mul_f64(patience);
+                    let connection = timeout(patience, pools[service].acquire()).await.ok()?;
+                    sleep(Duration::from_millis(180) + delay).await;
+                    Some((connection, delay))
+                };
+                let finish = async |call: Option<(_, Duration)>| {
+                    let Some((_connection, delay)) = call else {
+                        return false;
+                    };
+                    sleep(2 * delay).await;
+                    true
+                };
+                let calls = tokio::join!(call(0), call(1));
+                tokio::join!(finish(calls.0), finish(calls.1)) == (true, true)
+            });
+        }
+        let commits = transactions
+            .join_all()
+            .await
+            .into_iter()
+            .filter(|is_committed| *is_committed)
+            .count();
+        assert!(commits > 650, "{commits}");
     }
 }
