@@ -109,8 +109,8 @@ impl Product for MariaDb {
         // Relative to the data folder, because a socket's path has a short maximum length.
         command.args(["--socket=socket", "--skip-name-resolve"]);
         if server.flavor() == Flavor::MySql {
-            // The X protocol would listen on a fixed port, and the performance schema takes 200 MiB.
-            command.args(["--mysqlx=off", "--performance-schema=off"]);
+            // The X protocol would listen on a fixed port.
+            command.arg("--mysqlx=off");
         }
         for (name, value) in server.settings() {
             command.arg(server.option(name, value));
