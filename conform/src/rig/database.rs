@@ -1,0 +1,156 @@
+//! The kit's own connection, by which it audits the database. Its statements hold only names that the kit has made, and
+//! names of tickets, which are checked.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Opts, OptsBuilder};
+use tokio::sync::Mutex;
+use tokio_postgres::{NoTls, SimpleQueryMessage};
+
+use super::CLUSTER;
+use crate::{PATIENCE, Result, describe};
+
+pub(crate) struct Database {
+    url: String,
+    connection: Connection,
+}
+
+enum Connection {
+    Postgres(tokio_postgres::Client),
+    MySql(Mutex<mysql_async::Conn>),
+}
+
+impl Connection {
+    async fn open(url: &str) -> Result<Self> {
+        match url.split_once("://") {
+            Some(("postgres" | "postgresql", _)) => {
+                let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+                // If the connection ends, the next statement fails.
+                tokio::spawn(connection);
+                Ok(Self::Postgres(client))
+            }
+            Some(("mysql", _)) => {
+                let options = OptsBuilder::from_opts(Opts::from_url(url)?).prefer_socket(false);
+                Ok(Self::MySql(Mutex::new(mysql_async::Conn::new(options).await?)))
+            }
+            _ => Err("its URL begins with neither postgres:// nor mysql://".into()),
+        }
+    }
+
+    async fn query(&self, sql: &str) -> Result<Vec<Vec<String>>> {
+        Ok(match self {
+            Self::Postgres(client) => {
+                let rows = client
+                    .simple_query(sql)
+                    .await?
+                    .into_iter()
+                    .filter_map(|message| match message {
+                        SimpleQueryMessage::Row(row) => Some(row),
+                        _ => None,
+                    });
+                rows.map(|row| {
+                    (0..row.len())
+                        .map(|column| row.get(column).unwrap_or_default().to_owned())
+                        .collect()
+                })
+                .collect()
+            }
+            Self::MySql(connection) => {
+                let rows: Vec<mysql_async::Row> = connection.lock().await.query(sql).await?;
+                let text = |value: Option<&mysql_async::Value>| match value {
+                    Some(mysql_async::Value::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
+                    _ => String::new(),
+                };
+                rows.iter()
+                    .map(|row| (0..row.len()).map(|column| text(row.as_ref(column))).collect())
+                    .collect()
+            }
+        })
+    }
+}
+
+impl Database {
+    /// Connects, and creates the table of the test service.
+    pub(crate) async fn connect(url: &str) -> Result<Self> {
+        let connection = tokio::time::timeout(PATIENCE, Connection::open(url)).await;
+        let connection = connection.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let connection =
+            connection.map_err(|error| format!("cannot connect to the database: {}", describe(&*error)))?;
+        let database = Self {
+            url: url.to_owned(),
+            connection,
+        };
+        database
+            .query("create table if not exists conform_rows (id varchar(64) primary key, n int not null)")
+            .await?;
+        Ok(database)
+    }
+
+    pub(super) fn url(&self) -> &str {
+        &self.url
+    }
+
+    async fn query(&self, sql: &str) -> Result<Vec<Vec<String>>> {
+        let rows = tokio::time::timeout(PATIENCE, self.connection.query(sql)).await;
+        rows.map_err(|_| format!("the database does not answer `{sql}`"))?
+    }
+
+    pub(crate) async fn insert(&self, id: &str) -> Result {
+        self.query(&format!("insert into conform_rows values ('{id}', 1)"))
+            .await
+            .map(drop)
+    }
+
+    /// Returns the committed `n` of a row.
+    pub(crate) async fn row(&self, id: &str) -> Result<Option<i64>> {
+        let rows = self
+            .query(&format!("select n from conform_rows where id = '{id}'"))
+            .await?;
+        Ok(rows.first().map(|row| row[0].parse()).transpose()?)
+    }
+
+    /// Returns the topic, the type and the payload of each committed message with this key.
+    pub(crate) async fn messages(&self, key: &str) -> Result<Vec<Vec<String>>> {
+        let payload = match self.connection {
+            Connection::Postgres(_) => "encode(payload, 'escape')",
+            Connection::MySql(_) => "payload",
+        };
+        self.query(&format!(
+            "select aggregatetype, type, {payload} from unanimo_outbox where aggregateid = '{key}'"
+        ))
+        .await
+    }
+
+    /// Returns the tickets that are prepared under the participant's name.
+    pub(super) async fn tickets(&self, participant: &str) -> Result<Vec<String>> {
+        let owner = format!("{CLUSTER}/{participant}");
+        Ok(match self.connection {
+            Connection::Postgres(_) => {
+                let prefix = format!("ticket/{owner}/");
+                let rows = self.query("select gid from pg_prepared_xacts").await?;
+                rows.iter()
+                    .filter_map(|row| row[0].strip_prefix(&prefix))
+                    .map(str::to_owned)
+                    .collect()
+            }
+            Connection::MySql(_) => {
+                let rows = self.query("xa recover").await?;
+                rows.iter()
+                    .filter_map(|row| row[3].strip_suffix(&owner))
+                    .map(str::to_owned)
+                    .collect()
+            }
+        })
+    }
+
+    pub(super) async fn roll_back(&self, participant: &str, ticket: &str) -> Result {
+        let is_plain = ticket
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
+        ensure!(is_plain, "the ticket {ticket:?} has forbidden characters");
+        let sql = match self.connection {
+            Connection::Postgres(_) => format!("rollback prepared 'ticket/{CLUSTER}/{participant}/{ticket}'"),
+            Connection::MySql(_) => format!("xa rollback '{ticket}', '{CLUSTER}/{participant}', 30062"),
+        };
+        self.query(&sql).await.map(drop)
+    }
+}
