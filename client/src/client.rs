@@ -9,12 +9,13 @@ use unanimo_core::coordinator::AnswerWhen;
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::table::{ClusterIdentity, Level};
 use unanimo_core::{
-    AbortReason, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation,
+    AbortReason, CallEnd, ClusterId, Decision, EarlierCall, IdempotencyKey, Members, Operation, Operations,
     ParticipantId, Receipts, TransactionId,
 };
 use unanimo_proto::identity::{Caller, IdentityHeader};
 use unanimo_proto::{
-    ErrorReason, Outcome, members_to_wire, receipts_to_wire, transaction_from_wire, v1, whole_milliseconds,
+    ErrorReason, Outcome, members_to_wire, operations_to_wire, receipts_to_wire, transaction_from_wire, v1,
+    whole_milliseconds,
 };
 use unanimo_trace::{Span, SpanKind};
 use unanimo_transport::{Connector, Credentials, PlainText, TcpConnector, TlsConnector, check_size};
@@ -390,7 +391,7 @@ impl Client {
             EarlierCall::SameId,
             transaction,
             participants,
-            &Receipts::new(),
+            (&Receipts::new(), &Operations::new()),
             timeout,
         )
         .await
@@ -400,10 +401,11 @@ impl Client {
         &self,
         transaction: TransactionId,
         participants: &Members,
-        receipts: &Receipts,
+        (receipts, operations): (&Receipts, &Operations),
     ) -> v1::CommitTransactionRequest {
         v1::CommitTransactionRequest {
             receipts: receipts_to_wire(receipts),
+            branches: operations_to_wire(operations),
             cluster: self.options.cluster.as_str().into(),
             transaction: transaction.into(),
             participants: members_to_wire(participants),
@@ -418,10 +420,10 @@ impl Client {
         earlier: EarlierCall,
         transaction: TransactionId,
         participants: &Members,
-        receipts: &Receipts,
+        work: (&Receipts, &Operations),
         timeout: Duration,
     ) -> Result<Answer, CommitError> {
-        let request = self.commit_request(transaction, participants, receipts);
+        let request = self.commit_request(transaction, participants, work);
         check_size(&request).map_err(|error| CommitError::Refused {
             reason: ErrorReason::Malformed,
             message: with_commit_caveat(earlier, error.to_string()),

@@ -183,7 +183,13 @@ impl InteractiveTransaction {
         self.abort_delay = (timeout < remaining).then_some(timeout);
         let committed = self
             .client
-            .commit_after(EarlierCall::Join, transaction, &participants, &receipts, timeout)
+            .commit_after(
+                EarlierCall::Join,
+                transaction,
+                &participants,
+                (&receipts, &reports.operations()),
+                timeout,
+            )
             .await;
         self.abort_delay = matches!(committed, Err(CommitError::Refused { .. })).then_some(Duration::ZERO);
         committed

@@ -49,7 +49,7 @@ pub const LATE_AFTER: Duration = Duration::from_millis(200);
 pub struct Admission<W> {
     lanes: BTreeMap<ParticipantId, Lane>,
     routes: BTreeMap<Members, Route<W>>,
-    next_ticket: u64,
+    next_number: u64,
     effects: Vec<AdmissionEffect<W>>,
 }
 
@@ -65,7 +65,7 @@ pub enum AdmissionEffect<W> {
 
 /// The place of a waiting transaction in its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(u64);
+pub struct QueueNumber(u64);
 
 /// An admitted transaction. It counts against its members until it has their votes, or
 /// [leaves](Admission::leave).
@@ -127,7 +127,7 @@ enum Health {
 /// The transactions with one set of members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Route<W> {
-    queue: BTreeMap<Ticket, W>,
+    queue: BTreeMap<QueueNumber, W>,
     /// The lane that has this route among its parked ones, unless the queue is empty.
     parked_at: Option<ParticipantId>,
     /// How many members have had room for the first transaction. They are not asked again, because two busy
@@ -143,7 +143,7 @@ impl<W> Default for Admission<W> {
         Self {
             lanes: BTreeMap::new(),
             routes: BTreeMap::new(),
-            next_ticket: 0,
+            next_number: 0,
             effects: Vec::new(),
         }
     }
@@ -175,7 +175,7 @@ impl<W> Admission<W> {
         members: &Members,
         waiter: impl FnOnce() -> W,
         now: Duration,
-    ) -> Result<Pass, Ticket> {
+    ) -> Result<Pass, QueueNumber> {
         for member in members {
             if !self.lanes.contains_key(member) {
                 self.lanes.insert(member.clone(), Lane::default());
@@ -190,18 +190,18 @@ impl<W> Admission<W> {
                 None => return Ok(self.admit(members, now)),
             }
         }
-        self.next_ticket += 1;
-        let ticket = Ticket(self.next_ticket);
-        self.route(members).queue.insert(ticket, waiter());
-        Err(ticket)
+        self.next_number += 1;
+        let number = QueueNumber(self.next_number);
+        self.route(members).queue.insert(number, waiter());
+        Err(number)
     }
 
     /// Removes a transaction from its queue, unless it has been admitted.
-    pub fn cancel(&mut self, members: &Members, ticket: Ticket) {
+    pub fn cancel(&mut self, members: &Members, number: QueueNumber) {
         let Some(route) = self.routes.get_mut(members) else {
             return;
         };
-        route.queue.remove(&ticket);
+        route.queue.remove(&number);
         if route.queue.is_empty()
             && let Some(lane) = route.parked_at.take()
         {

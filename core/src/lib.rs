@@ -85,7 +85,7 @@
 //!
 //! Read [`transaction`] and [`table`] first, then [`branch`]. [`coordinator`] and [`participant`] have the
 //! rules that span transactions, and [`access`] says which caller may make which call. [`admission`] and
-//! [`deadlock`] keep transactions out of each other's way. The rest is the values in messages and records, and
+//! [`deadlock`] keep transactions out of each other's way, and [`ticket`] lets other languages join. The rest is the values in messages and records, and
 //! a few parsers and formatters that all crates share.
 //!
 //! Timers, retries and storage are left to the drivers, and the isolation of transactions from each other to
@@ -111,6 +111,7 @@ pub mod registration;
 pub mod succession;
 pub mod table;
 mod text;
+pub mod ticket;
 pub mod transaction;
 mod values;
 mod vote;
@@ -139,6 +140,6 @@ pub use values::key::{IdempotencyKey, KeyError, key_in_header};
 pub use values::members::Members;
 pub use values::output::{Output, Results};
 pub use values::receipt::{CallNumber, CallNumberError, OperationId, Receipt, Receipts};
-pub use values::request::{Limits, Operation, Request, RequestError};
+pub use values::request::{Limits, Operation, Operations, Request, RequestError};
 pub use values::time::Timestamp;
 pub use vote::{Tally, Verdict, Vote};

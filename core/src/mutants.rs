@@ -63,6 +63,10 @@ pub enum Mutant {
     M50,
     M51,
     M52,
+    M53,
+    M54,
+    M55,
+    M56,
     F2,
     F4,
     F5,
@@ -98,7 +102,7 @@ pub fn plant(mutant: Mutant) {
 
 impl Mutant {
     /// All M mutants, in numerical order.
-    pub const ALL: [Self; 52] = [
+    pub const ALL: [Self; 56] = [
         Self::M1,
         Self::M2,
         Self::M3,
@@ -151,6 +155,10 @@ impl Mutant {
         Self::M50,
         Self::M51,
         Self::M52,
+        Self::M53,
+        Self::M54,
+        Self::M55,
+        Self::M56,
     ];
 
     /// The mutants of the full-stack simulation.
@@ -224,6 +232,10 @@ impl Mutant {
             Self::M50 => "a transaction does not wait for the head start of another",
             Self::M51 => "a transaction commits without the members whose turn has not come",
             Self::M52 => "every transaction of a deadlock is its victim",
+            Self::M53 => "an agent claims a ticket that a sweep has voided",
+            Self::M54 => "a sweep rolls back a ticket that an agent has claimed",
+            Self::M55 => "a sweep voids tickets in a database that the cluster has not confirmed",
+            Self::M56 => "an agent claims a ticket that is not prepared",
             Self::F2 => "dead connections are not detected",
             Self::F4 => "a client does not number the calls of an interactive transaction",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",

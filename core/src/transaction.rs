@@ -47,9 +47,9 @@ use crate::mutants::{self, Mutant};
 use crate::promise::PromiseReport;
 use crate::table::{Command, DecisionRecord, Proposal, Witness};
 use crate::{
-    AbortReason, Decision, IgnoreReason, Members, Operation, ParticipantId, PromiseReports, PromiseState,
-    Receipt, Receipts, Request, RequestHash, Results, Tally, Timestamp, TransactionId, Verdict, Violation,
-    Vote,
+    AbortReason, Decision, IgnoreReason, Members, Operation, Operations, ParticipantId, PromiseReports,
+    PromiseState, Receipt, Receipts, Request, RequestHash, Results, Tally, Timestamp, TransactionId, Verdict,
+    Violation, Vote,
 };
 
 /// The phases of a transaction.
@@ -237,20 +237,20 @@ impl Transaction {
     }
 
     /// Starts the commit of an interactive transaction, whose members have received their operations from the
-    /// application.
+    /// application, or get them now.
     pub fn interactive(
         id: TransactionId,
+        request_hash: RequestHash,
         members: Members,
-        receipts: &Receipts,
+        (receipts, operations): (&Receipts, &Operations),
         deadline: Timestamp,
     ) -> (Self, Vec<TransactionEffect>) {
         let ask = |participant: &ParticipantId| TransactionEffect::Prepare {
             participant: participant.clone(),
-            operation: None,
+            operation: operations.get(participant).cloned(),
             receipt: receipts.get(participant).cloned().map(Box::new),
         };
         let effects = members.iter().map(ask).collect();
-        let request_hash = RequestHash::of_members(&members);
         (Self::preparing(id, request_hash, members, deadline), effects)
     }
 

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
-use unanimo_core::admission::{Admission, AdmissionEffect, LATE_AFTER, Pass, Ticket};
+use unanimo_core::admission::{Admission, AdmissionEffect, LATE_AFTER, Pass, QueueNumber};
 use unanimo_core::{Members, ParticipantId, Vote};
 
 /// Times are in microseconds.
@@ -38,7 +38,7 @@ enum Event {
 struct Running {
     load: usize,
     began: u64,
-    stage: Result<Pass, Ticket>,
+    stage: Result<Pass, QueueNumber>,
     /// The members whose turn has not come, last first.
     later: Vec<usize>,
     votes: usize,
@@ -189,7 +189,7 @@ impl World {
         let running = self.running.remove(&transaction)?;
         match running.stage {
             Ok(pass) => self.admission.leave(pass, self.time()),
-            Err(ticket) => self.admission.cancel(&self.members(running.load), ticket),
+            Err(queued) => self.admission.cancel(&self.members(running.load), queued),
         }
         Some(&mut self.results[running.load])
     }

@@ -15,13 +15,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::{HeaderMap, StatusCode};
 use tonic::Code;
 use unanimo_core::mutants::{self, Mutant};
+use unanimo_core::ticket::Claim;
 use unanimo_core::{
-    CallNumber, Cause, ClusterId, Generation, Members, ParticipantId, Reason, Receipt, Receipts,
+    CallNumber, Cause, ClusterId, Generation, Members, Operations, ParticipantId, Reason, Receipt, Receipts,
     TransactionId,
 };
 
 use crate::call_summary::{CallSummary, Finding};
 use crate::context::{report_values, split_reports};
+use crate::ticket_reports::{StatusReport, TicketReport};
 use crate::{BRANCH_KEY, BranchReport, BranchState, Doom};
 
 /// What the replies so far say about one transaction.
@@ -32,6 +34,7 @@ pub struct CallReports {
     generations: BTreeMap<ParticipantId, Generation>,
     /// The reports that do not say `untouched`.
     work: Vec<BranchReport>,
+    tickets: Vec<TicketReport>,
     setback: Option<Reason>,
     doom: Option<Doom>,
 }
@@ -75,6 +78,39 @@ impl ErrorStatus {
     }
 }
 
+/// The call that a report is about, if it names one, or the report's defect.
+type Noted = Result<Option<CallNumber>, String>;
+
+/// The errors of a reply, and of the nested calls that an SDK has reported in it.
+struct Statuses<'a> {
+    own: Option<&'a ErrorStatus>,
+    nested: Vec<(&'a CallNumber, ErrorStatus)>,
+}
+
+impl<'a> Statuses<'a> {
+    fn new(own: Option<&'a ErrorStatus>, nested: &'a [StatusReport]) -> Self {
+        let error = |report: &'a StatusReport| {
+            Some((&report.call, ErrorStatus::of(report.status?, &HeaderMap::new())?))
+        };
+        let nested = nested.iter().filter_map(error).collect();
+        Self { own, nested }
+    }
+
+    /// The error of the innermost reply that has carried a report about this call.
+    fn error_of(&self, call: Option<&CallNumber>) -> Option<&ErrorStatus> {
+        let around = self
+            .nested
+            .iter()
+            .filter(|(outer, _)| call.is_some_and(|call| call.is_within(outer)));
+        let innermost = around.max_by_key(|(outer, _)| outer.parts().len());
+        innermost.map(|(_, error)| error).or(self.own)
+    }
+}
+
+fn form(report: &str) -> &str {
+    report.split(';').next().unwrap_or_default()
+}
+
 impl CallReports {
     /// The limit for the reports on branches in one reply. With its summaries the header then still fits the
     /// 16 KiB that HTTP libraries commonly accept.
@@ -87,6 +123,7 @@ impl CallReports {
             transaction,
             generations: BTreeMap::new(),
             work: Vec::new(),
+            tickets: Vec::new(),
             setback: None,
             doom: None,
         }
@@ -107,7 +144,8 @@ impl CallReports {
         // A report without a number may be about this call.
         let is_of_call =
             |report: &BranchReport| report.work.as_ref().is_none_or(|work| work.call.is_within(call));
-        match self.work.iter().any(is_of_call) {
+        let has_ticket = self.tickets.iter().any(|report| report.call.is_within(call));
+        match has_ticket || self.work.iter().any(is_of_call) {
             true => self.note_doom(Doom::InCall {
                 call: call.clone(),
                 reason,
@@ -135,18 +173,32 @@ impl CallReports {
         values: impl IntoIterator<Item = &'a str>,
         error: Option<&ErrorStatus>,
     ) -> Option<String> {
-        let (summaries, branches): (Vec<_>, Vec<_>) =
-            split_reports(values).partition(|report| CallSummary::is_form_of(report));
-        let mut problem =
-            (summaries.is_empty() && branches.is_empty()).then(|| format!("{BRANCH_KEY} is missing"));
-        // The summaries come first, because they know the cause.
-        for summary in summaries {
-            let noted = self.note_summary(call, summary);
-            problem = problem.or(noted.err());
+        let mut reports: Vec<_> = split_reports(values).collect();
+        let mut problem = reports.is_empty().then(|| format!("{BRANCH_KEY} is missing"));
+        let mut nested = Vec::new();
+        for report in reports.extract_if(.., |report| form(report) == StatusReport::FORM) {
+            match self.parse_status(call, report) {
+                Ok(status) => nested.push(status),
+                Err(error) => problem = problem.or(Some(error)),
+            }
         }
-        for branch in branches {
-            let noted = self.note_branch(call, branch, error);
-            problem = problem.or(noted.err());
+        let statuses = Statuses::new(error, &nested);
+        // The summaries come first, because they know the cause.
+        reports.sort_by_key(|report| !CallSummary::is_form_of(report));
+        let mut named = BTreeSet::new();
+        for report in reports {
+            let noted = match form(report) {
+                TicketReport::FORM => self.note_ticket(call, report, &statuses),
+                _ if CallSummary::is_form_of(report) => self.note_summary(call, report, &statuses),
+                _ => self.note_branch(call, report, &statuses),
+            };
+            match noted {
+                Ok(call) => named.extend(call),
+                Err(error) => problem = problem.or(Some(error)),
+            }
+        }
+        for status in &nested {
+            self.note_status(status, &named);
         }
         if let Some(problem) = &problem {
             let cause = error.map(|error| error.cause).filter(|cause| cause.may_pass());
@@ -164,33 +216,104 @@ impl CallReports {
         problem
     }
 
-    fn note_summary(&mut self, call: Option<&CallNumber>, report: &str) -> Result<(), String> {
-        let summary = CallSummary::from_wire(report).map_err(|error| error.to_string())?;
+    fn parse_status(&self, call: Option<&CallNumber>, report: &str) -> Result<StatusReport, String> {
+        let report = StatusReport::from_wire(report).map_err(|error| error.to_string())?;
+        self.check_subject(&report.cluster, report.transaction, Some(&report.call), call)?;
+        Ok(report)
+    }
+
+    /// Judges the reply to a nested call of an SDK. `named` are the calls that the other reports are about.
+    fn note_status(&mut self, report: &StatusReport, named: &BTreeSet<CallNumber>) {
+        let call = &report.call;
+        let Some(status) = report.status else {
+            let last_error = format!("call {call} has no reply");
+            return self.note_doom(Doom::Unanswered { last_error });
+        };
+        let error = ErrorStatus::of(status, &HeaderMap::new());
+        if !named
+            .range(call..)
+            .next()
+            .is_some_and(|named| named.is_within(call))
+        {
+            let cause = error
+                .as_ref()
+                .map(|error| error.cause)
+                .filter(|cause| cause.may_pass());
+            self.note_doom(Doom::Unreported {
+                problem: format!(
+                    "{BRANCH_KEY} is missing in the reply to call {call}, with HTTP status {status}"
+                ),
+                cause: cause.unwrap_or(Cause::Failed),
+            });
+        }
+        if let Some(ErrorStatus { text, cause }) = error {
+            self.note_setback(Reason::new(cause, format!("call {call} failed with {text}")));
+        }
+    }
+
+    fn note_ticket(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
+        let report = TicketReport::from_wire(report).map_err(|error| error.to_string())?;
+        self.check_subject(
+            &report.cluster,
+            report.ticket.transaction(),
+            Some(&report.call),
+            call,
+        )?;
+        if let Some(error) = statuses.error_of(Some(&report.call)) {
+            self.note_doom(Doom::Failed {
+                participant: report.participant.clone(),
+                status: error.text.clone(),
+                cause: error.cause,
+            });
+        }
+        let named = report.call.clone();
+        self.tickets.push(report);
+        self.explain_own_lock();
+        Ok(Some(named))
+    }
+
+    /// A call that is busy at a database in which the transaction has a ticket has probably waited for that
+    /// ticket's locks, and would do so in every attempt.
+    fn explain_own_lock(&mut self) {
+        if let Some(Doom::Refused { participant, reason }) = &mut self.doom
+            && reason.cause() == Cause::Busy
+            && self
+                .tickets
+                .iter()
+                .any(|report| report.participant == *participant)
+        {
+            *reason = Reason::failed(format!(
+                "another call of the same transaction holds locks in this database, and each call is an SQL transaction of \
+                 its own: change a row in one call only ({})",
+                reason.text()
+            ));
+        }
+    }
+
+    fn note_summary(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
+        let implied = |call: &CallNumber| statuses.error_of(Some(call)).map(|error| error.cause);
+        let summary = CallSummary::from_wire(report, implied).map_err(|error| error.to_string())?;
         self.check_subject(&summary.cluster, summary.transaction, Some(&summary.call), call)?;
         match summary.finding {
             Finding::Nothing => {}
             Finding::Setback(reason) => self.note_setback(reason),
             Finding::Doom(Some(participant), reason) => self.note_doom(Doom::Refused { participant, reason }),
             Finding::Doom(None, reason) => self.note_doom(Doom::InCall {
-                call: summary.call,
+                call: summary.call.clone(),
                 reason,
             }),
         }
-        Ok(())
+        self.explain_own_lock();
+        Ok(Some(summary.call))
     }
 
-    fn note_branch(
-        &mut self,
-        call: Option<&CallNumber>,
-        report: &str,
-        error: Option<&ErrorStatus>,
-    ) -> Result<(), String> {
+    fn note_branch(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
         let report = BranchReport::from_wire(report).map_err(|error| error.to_string())?;
         let named = report.work.as_ref().map(|work| &work.call);
         self.check_subject(&report.cluster, report.transaction, named, call)?;
         let participant = report.participant.clone();
         let known = self.generations.get(&participant);
-        let doom = match (report.state, call, error) {
+        let doom = match (report.state, call, statuses.error_of(named)) {
             // Joined work is kept only in memory, so a new generation has lost it.
             _ if known.is_some_and(|known| *known != report.generation) => {
                 Some(Doom::Restarted { participant })
@@ -220,12 +343,13 @@ impl CallReports {
         if let Some(doom) = doom {
             self.note_doom(doom);
         }
+        let named = named.cloned();
         if report.state != BranchState::Untouched {
             self.generations
                 .insert(report.participant.clone(), report.generation);
             self.work.push(report);
         }
-        Ok(())
+        Ok(named)
     }
 
     /// Checks that a report is about this transaction, and about `call` or a call on its behalf.
@@ -264,7 +388,24 @@ impl CallReports {
 
     /// The participants that may hold work.
     pub fn members(&self) -> Members {
-        self.generations.keys().cloned().collect()
+        let agents = self.tickets.iter().map(|report| &report.participant);
+        self.generations.keys().chain(agents).cloned().collect()
+    }
+
+    /// The claim for each member that has tickets.
+    pub fn operations(&self) -> Operations {
+        let mut claims = BTreeMap::<_, Claim>::new();
+        for report in &self.tickets {
+            claims
+                .entry(&report.participant)
+                .or_default()
+                .tickets
+                .insert(report.ticket.clone());
+        }
+        claims
+            .into_iter()
+            .map(|(agent, claim)| (agent.clone(), claim.to_operation()))
+            .collect()
     }
 
     /// What each member must hold. A member has no receipt if its calls had no numbers.
@@ -310,6 +451,8 @@ impl CallReports {
         }
         Some(match self.doom.as_ref()? {
             Doom::Refused { participant, reason } => (Some(participant.clone()), reason.clone()),
+            // The typed refusal of a service that has not joined.
+            Doom::InCall { reason, .. } if reason.value().is_some() => (None, reason.clone()),
             doom if is_accident => (None, Reason::new(doom.cause(), doom.to_string())),
             doom => (None, Reason::failed(doom.to_string())),
         })
@@ -324,7 +467,9 @@ impl CallReports {
     /// Whether a caller has to see the reply of a handler with these calls and `own` branches.
     pub fn has_effect(&self, own: &[BranchReport]) -> bool {
         let mut reports = own.iter().chain(&self.work);
-        self.doom.is_some() || reports.any(|report| report.state != BranchState::Untouched)
+        self.doom.is_some()
+            || !self.tickets.is_empty()
+            || reports.any(|report| report.state != BranchState::Untouched)
     }
 
     /// The value of `unanimo-branch` for the reply to `call`, whose handler has made the calls that are noted
@@ -356,7 +501,7 @@ impl CallReports {
                 .collect::<Vec<_>>()
                 .join(",");
         };
-        let (mut values, excess) = within_limit(call, &reports);
+        let (mut values, excess) = within_limit(call, &reports, &self.tickets);
         let setback = self
             .setback
             .clone()
@@ -382,9 +527,19 @@ impl CallReports {
 
 /// Encodes the reports for the reply to `call`. If they exceed the limit, returns a doom, and one report for
 /// each participant that fits, so that the abort reaches it.
-fn within_limit(call: &CallNumber, reports: &[BranchReport]) -> (Vec<String>, Option<Doom>) {
+fn within_limit(
+    call: &CallNumber,
+    branches: &[BranchReport],
+    tickets: &[TicketReport],
+) -> (Vec<String>, Option<Doom>) {
     let limit = CallReports::MAX_REPLY_BYTES;
-    let values: Vec<_> = reports.iter().map(BranchReport::to_wire).collect();
+    let branches = branches
+        .iter()
+        .map(|report| (&report.participant, report.to_wire()));
+    let tickets = tickets
+        .iter()
+        .map(|report| (&report.participant, report.to_wire()));
+    let (reports, values): (Vec<_>, Vec<_>) = branches.chain(tickets).unzip();
     let bytes: usize = values.iter().map(|value| value.len() + 1).sum();
     if bytes <= limit {
         return (values, None);
@@ -393,7 +548,7 @@ fn within_limit(call: &CallNumber, reports: &[BranchReport]) -> (Vec<String>, Op
     let firsts = reports
         .iter()
         .zip(values)
-        .filter(|(report, _)| named.insert(&report.participant));
+        .filter(|(participant, _)| named.insert(*participant));
     let kept = firsts.map(|(_, value)| value).take_while(|value| {
         kept_bytes += value.len() + 1;
         kept_bytes <= limit

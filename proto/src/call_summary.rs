@@ -62,6 +62,7 @@ impl CallSummary {
                 );
                 (call, None, Reason::new(reason.cause(), text))
             }
+            Doom::InCall { call, reason } if reason.value().is_some_and(fits) => (call, None, reason.clone()),
             Doom::InCall { call, reason } => (call, None, Reason::new(reason.cause(), reason.text())),
             other => (call, None, Reason::new(other.cause(), other.to_string())),
         };
@@ -75,7 +76,7 @@ impl CallSummary {
             Finding::Doom(participant, reason) => (BranchState::Refused, participant.as_ref(), Some(reason)),
         };
         let text = shortened(reason.map_or("", Reason::text));
-        let value = participant.and(reason).and_then(Reason::value);
+        let value = reason.and_then(Reason::value);
         let fields = [
             self.cluster.as_str(),
             &self.transaction.to_string(),
@@ -89,17 +90,23 @@ impl CallSummary {
         seal(BRANCH_KEY, VERSION, &fields)
     }
 
-    pub(crate) fn from_wire(report: &str) -> Result<Self, BadContext> {
+    /// `implied` is the cause of a doom that names none, from the status of the reply to its call.
+    pub(crate) fn from_wire(
+        report: &str,
+        implied: impl Fn(&CallNumber) -> Option<Cause>,
+    ) -> Result<Self, BadContext> {
         let key = BRANCH_KEY;
         let malformed = |field| BadContext::Malformed { key, field };
         let [cluster, transaction, participant, cause, state, call, text, value] =
             open(key, VERSION, report)?;
         let participant = (!participant.is_empty()).then(|| participant.parse()).transpose();
         let participant = participant.map_err(|_| malformed("participant"))?;
+        let call = call.parse().map_err(|_| malformed("call"))?;
         let text = in_one_line(&percent_decode_str(text).decode_utf8_lossy());
         let value: Vec<u8> = percent_decode_str(value).collect();
         let reason = match Cause::ALL.into_iter().find(|known| known.name() == cause) {
             Some(Cause::Refused) if !value.is_empty() => Reason::refused_with(text, Output::new(value)),
+            None if cause.is_empty() => Reason::new(implied(&call).unwrap_or(Cause::Failed), text),
             // An unknown cause is neither retried nor final.
             known => Reason::new(known.unwrap_or(Cause::Failed), text),
         };
@@ -112,7 +119,7 @@ impl CallSummary {
         Ok(Self {
             cluster: cluster.parse().map_err(|_| malformed("cluster"))?,
             transaction: transaction.parse().map_err(|_| malformed("transaction"))?,
-            call: call.parse().map_err(|_| malformed("call"))?,
+            call,
             finding,
         })
     }

@@ -45,6 +45,7 @@ mod convert;
 mod doom;
 mod error;
 mod metadata;
+mod ticket_reports;
 
 pub use call_reports::CallReports;
 pub use context::{
@@ -58,8 +59,8 @@ pub use convert::{
     audit_entry_to_wire, calls_from_wire, calls_to_wire, check_cluster, decode_members, encode_members,
     encode_names, error_from_wire, error_to_wire, initiator_vote_from_wire, initiator_vote_to_wire,
     known_members, malformed_answer, members_from_wire, members_to_wire, operation_branches,
-    receipts_from_wire, receipts_to_wire, trace_from_wire, trace_to_wire, transaction_from_wire,
-    whole_milliseconds,
+    operations_to_wire, receipts_from_wire, receipts_to_wire, trace_from_wire, trace_to_wire,
+    transaction_from_wire, whole_milliseconds,
 };
 pub use doom::Doom;
 pub use error::{

@@ -265,9 +265,11 @@ impl KeyedCall {
             idempotency_key: self.key.as_str().into(),
             attempt: self.attempt(vote),
             identity: self.client.pinned_identity(),
-            ..self
-                .client
-                .commit_request(own, &reports.members(), &reports.receipts())
+            ..self.client.commit_request(
+                own,
+                &reports.members(),
+                (&reports.receipts(), &reports.operations()),
+            )
         };
         check_size(&request).map_err(|error| refuse_malformed(error.to_string()))?;
         Ok(request)

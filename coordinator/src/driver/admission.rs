@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
-use unanimo_core::admission::{Admission, AdmissionEffect, Pass, Ticket};
+use unanimo_core::admission::{Admission, AdmissionEffect, Pass, QueueNumber};
 use unanimo_core::participant::Backoff;
 use unanimo_core::{Members, ParticipantId, Vote};
 
@@ -60,7 +60,7 @@ impl CurrentGate {
         let entered = gate.change(|admission, now| admission.enter(members, waiter, now));
         let stage = match (entered, admitted) {
             (Ok(pass), _) => Stage::Admitted(pass),
-            (Err(ticket), Some(admitted)) => Stage::Queued(ticket, admitted),
+            (Err(number), Some(admitted)) => Stage::Queued(number, admitted),
             (Err(_), None) => unreachable!("a queued transaction has a waiter"),
         };
         Ok(Place {
@@ -104,7 +104,7 @@ impl Gate {
         let result = change(&mut admission, now);
         for effect in admission.take_effects() {
             match effect {
-                // Sent under the lock, so that a place has either its ticket in the queue or its pass.
+                // Sent under the lock, so that a place has either its number in the queue or its pass.
                 AdmissionEffect::Admit(waiter, pass) => drop(waiter.send(pass)),
                 AdmissionEffect::Probe(participant) => {
                     if let Some(driver) = self.driver.upgrade() {
@@ -151,7 +151,7 @@ pub(crate) struct Place {
 }
 
 enum Stage {
-    Queued(Ticket, oneshot::Receiver<Pass>),
+    Queued(QueueNumber, oneshot::Receiver<Pass>),
     Admitted(Pass),
     Released,
 }
@@ -229,9 +229,9 @@ impl Drop for Place {
     fn drop(&mut self) {
         let stage = std::mem::replace(&mut self.stage, Stage::Released);
         self.gate.change(|admission, now| match stage {
-            Stage::Queued(ticket, mut admitted) => match admitted.try_recv() {
+            Stage::Queued(number, mut admitted) => match admitted.try_recv() {
                 Ok(pass) => admission.leave(pass, now),
-                Err(_) => admission.cancel(&self.members, ticket),
+                Err(_) => admission.cancel(&self.members, number),
             },
             Stage::Admitted(pass) => admission.leave(pass, now),
             Stage::Released => {}

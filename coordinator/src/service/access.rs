@@ -298,7 +298,20 @@ pub(super) fn check_participants<'a>(
 
 /// Whether the caller may read the results and typed refusals of a participant.
 pub(super) fn may_read_values(extensions: &Extensions, participant: &ParticipantId) -> bool {
-    client(extensions).is_none() || check_participants(Call::Submit, extensions, [participant]).is_ok()
+    let is_restricted = client(extensions).is_some() || is_participant(extensions);
+    !is_restricted || check_participants(Call::Submit, extensions, [participant]).is_ok()
+}
+
+/// Refuses the lookup of a key to a participant, which may ask only whether a transaction is decided.
+pub(super) fn check_may_use_keys(extensions: &Extensions) -> Result<(), Status> {
+    match is_participant(extensions) {
+        true => check_participants(Call::Submit, extensions, []),
+        false => Ok(()),
+    }
+}
+
+fn is_participant(extensions: &Extensions) -> bool {
+    principal(extensions).is_some_and(|principal| principal.role().kind() == RoleKind::Participant)
 }
 
 /// Refuses a call if the caller's role does not cover the node that the call names.

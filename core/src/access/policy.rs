@@ -53,7 +53,8 @@ impl Call {
         let [node, participant, client, operator] = match self {
             Self::Submit | Self::Commit | Self::Abort | Self::Exchange => [Never, Never, Own, Never],
             Self::Begin => [Never, Never, Always, Never],
-            Self::GetOutcome => [Never, Never, Always, Always],
+            // An agent asks whether the transaction of a ticket is decided.
+            Self::GetOutcome => [Never, Always, Always, Always],
             // `unanimo status` also runs with the certificate of a node.
             Self::GetRevocations => [Always, Never, Always, Always],
             Self::Register | Self::Inquire | Self::ReportWaits => [Never, Own, Never, Never],
@@ -229,7 +230,7 @@ mod tests {
         (Call::Commit, "~client"),
         (Call::Abort, "~client"),
         (Call::Exchange, "~client"),
-        (Call::GetOutcome, "client operator"),
+        (Call::GetOutcome, "participant client operator"),
         (Call::GetRevocations, "node client operator"),
         (Call::Register, "~participant"),
         (Call::Inquire, "~participant"),

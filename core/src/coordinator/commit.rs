@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{Freshness, Node, Refusal, are_registered, check_age, may_have_lost};
 use crate::mutants::{self, Mutant};
-use crate::table::{DecisionRecord, Proposal, View};
+use crate::table::{DecisionRecord, KeyBinding, Proposal, View};
+use crate::values::request::check_operation;
 use crate::{
-    AbortReason, Decision, Limits, Members, Receipt, Receipts, Request, RequestError, RequestHash, Results,
-    Timestamp, Transaction, TransactionEffect, TransactionId,
+    AbortReason, Decision, Limits, Members, Operations, Receipt, Receipts, Request, RequestError,
+    RequestHash, Results, Timestamp, Transaction, TransactionEffect, TransactionId,
 };
 
 /// A request to commit a transaction.
@@ -24,8 +25,8 @@ pub struct CommitRequest<'a> {
 enum CommitWork<'a> {
     /// The members get their operations with the Prepare.
     OneShot(&'a Request),
-    /// The members got their operations when they joined.
-    Interactive(&'a Members, &'a Receipts),
+    /// The members got their operations when they joined, except those that are listed here.
+    Interactive(&'a Members, &'a Receipts, &'a Operations),
 }
 
 impl<'a> CommitRequest<'a> {
@@ -41,10 +42,29 @@ impl<'a> CommitRequest<'a> {
     /// A request for an interactive transaction, whose hash covers only the members: a retry gets the outcome
     /// without the receipts.
     pub fn interactive(transaction: TransactionId, members: &'a Members, receipts: &'a Receipts) -> Self {
+        Self::mixed(transaction, members, receipts, const { &Operations::new() })
+    }
+
+    /// An interactive request in which some members get an operation with their `Prepare`. The hash covers
+    /// these operations, so two requests under one id cannot commit parts of both.
+    pub fn mixed(
+        transaction: TransactionId,
+        members: &'a Members,
+        receipts: &'a Receipts,
+        operations: &'a Operations,
+    ) -> Self {
         Self {
             transaction,
-            request_hash: RequestHash::of_members(members),
-            work: CommitWork::Interactive(members, receipts),
+            request_hash: RequestHash::of_members_with(members, operations),
+            work: CommitWork::Interactive(members, receipts, operations),
+        }
+    }
+
+    /// Requests the votes of the interactive transaction that a key is bound to, whose work is unknown.
+    pub fn adopting(binding: &KeyBinding, members: &'a Members) -> Self {
+        Self {
+            request_hash: binding.request_hash,
+            ..Self::interactive(binding.transaction, members, const { &Receipts::new() })
         }
     }
 
@@ -58,7 +78,7 @@ impl<'a> CommitRequest<'a> {
     pub fn members(&self) -> &'a Members {
         match self.work {
             CommitWork::OneShot(request) => request.members(),
-            CommitWork::Interactive(members, _) => members,
+            CommitWork::Interactive(members, ..) => members,
         }
     }
 
@@ -66,7 +86,10 @@ impl<'a> CommitRequest<'a> {
     pub fn operation_bytes(&self) -> usize {
         match self.work {
             CommitWork::OneShot(request) => request.operation_bytes(),
-            CommitWork::Interactive(_, receipts) => receipts.values().map(Receipt::bytes).sum(),
+            CommitWork::Interactive(_, receipts, operations) => {
+                let operations = operations.values().map(|operation| operation.as_bytes().len());
+                receipts.values().map(Receipt::bytes).chain(operations).sum()
+            }
         }
     }
 
@@ -82,16 +105,25 @@ impl<'a> CommitRequest<'a> {
     pub fn start(&self, deadline: Timestamp) -> (Transaction, Vec<TransactionEffect>) {
         match self.work {
             CommitWork::OneShot(request) => Transaction::submitted(self.transaction, request, deadline),
-            CommitWork::Interactive(members, receipts) => {
-                Transaction::interactive(self.transaction, members.clone(), receipts, deadline)
-            }
+            CommitWork::Interactive(members, receipts, operations) => Transaction::interactive(
+                self.transaction,
+                self.request_hash,
+                members.clone(),
+                (receipts, operations),
+                deadline,
+            ),
         }
     }
 
     fn check(&self, limits: Limits) -> Result<(), RequestError> {
         match self.work {
             CommitWork::OneShot(request) => request.check(limits),
-            CommitWork::Interactive(members, _) => limits.check_members(members.len()),
+            CommitWork::Interactive(members, _, operations) => {
+                limits.check_members(members.len())?;
+                operations
+                    .iter()
+                    .try_for_each(|(member, operation)| check_operation(member, operation, limits))
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use sha2::{Digest, Sha256};
 
 use crate::Members;
-use crate::{Operation, ParticipantId};
+use crate::{Operation, Operations, ParticipantId};
 
 /// SHA-256 over a request's members and their operations.
 ///
@@ -36,6 +36,17 @@ impl RequestHash {
         for participant in members {
             update_with_length(&mut hasher, participant.as_str().as_bytes());
         }
+        Self(hasher.finalize().into())
+    }
+
+    /// Hash of an interactive transaction in which some members get an operation, such as a claim of tickets.
+    pub fn of_members_with(members: &Members, operations: &Operations) -> Self {
+        if operations.is_empty() {
+            return Self::of_members(members);
+        }
+        let mut hasher = Sha256::new_with_prefix(b"unanimo mixed v1");
+        hasher.update(Self::of_members(members).0);
+        hasher.update(Self::of_branches(operations).0);
         Self(hasher.finalize().into())
     }
 

@@ -45,6 +45,9 @@ impl fmt::Debug for Operation {
     }
 }
 
+/// The members of an interactive transaction that get an operation with their `Prepare`, instead of joining.
+pub type Operations = BTreeMap<ParticipantId, Operation>;
+
 /// Size limits of requests (R14), which should be equal at all nodes of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -147,7 +150,7 @@ impl Request {
     }
 }
 
-fn check_operation(
+pub(crate) fn check_operation(
     participant: &ParticipantId,
     operation: &Operation,
     limits: Limits,

@@ -20,6 +20,7 @@ mod properties;
 mod rule;
 mod scope;
 mod state;
+mod tickets;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

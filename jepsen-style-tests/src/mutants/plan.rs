@@ -96,6 +96,9 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         // A deadlock ends with an abort, which the checkers accept.
         Mutant::M49 | Mutant::M50 | Mutant::M52 => vec![Detector::test("unanimo-core", "model", "locks::")],
         Mutant::M51 => vec![model()],
+        Mutant::M53 | Mutant::M54 | Mutant::M55 | Mutant::M56 => {
+            vec![Detector::test("unanimo-core", "model", "tickets::")]
+        }
         // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
         Mutant::F2 | Mutant::F4 | Mutant::F5 | Mutant::F7 => Vec::new(),
         Mutant::F6 => vec![Detector::run("booking", "kill-participant")],

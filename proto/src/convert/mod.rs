@@ -34,7 +34,7 @@ pub use participant_answers::{
     ParticipantAnswer, ParticipantReply, answers_from_wire, answers_to_wire, malformed_answer,
 };
 pub use participant_calls::{ParticipantCall, ParticipantMessage, calls_from_wire, calls_to_wire};
-pub use prepare::{PrepareMessage, PrepareVote, receipts_from_wire, receipts_to_wire};
+pub use prepare::{PrepareMessage, PrepareVote, operations_to_wire, receipts_from_wire, receipts_to_wire};
 pub(crate) use register::addresses_to_wire;
 pub use register::{MalformedRegistration, RegisterMessage, RegistrationReceipt};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use unanimo_core::table::Witness;
 use unanimo_core::{
-    ClusterId, Generation, Members, Operation, Output, ParticipantId, PromiseState, Receipt, Receipts,
-    RequestHash, TransactionId, Vote,
+    ClusterId, Generation, Members, Operation, Operations, Output, ParticipantId, PromiseState, Receipt,
+    Receipts, RequestHash, TransactionId, Vote,
 };
 
 use super::{
@@ -164,6 +164,15 @@ pub fn receipts_from_wire(
         Ok((participant, *receipt_from_wire(receipt.clone())?))
     };
     receipts.iter().map(parse).collect()
+}
+
+/// The operations of an interactive transaction, for `Commit`.
+pub fn operations_to_wire(operations: &Operations) -> Vec<v1::Branch> {
+    let branch = |(participant, operation): (&ParticipantId, &Operation)| v1::Branch {
+        participant: participant.as_str().into(),
+        operation: operation.to_shared(),
+    };
+    operations.iter().map(branch).collect()
 }
 
 pub(super) fn receipt_to_wire(receipt: &Receipt) -> v1::Receipt {

@@ -5,3 +5,4 @@
 
 mod calls;
 mod round_trips;
+mod tickets;

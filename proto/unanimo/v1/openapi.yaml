@@ -366,6 +366,11 @@ components:
       additionalProperties: false
       properties:
         calls: { $ref: "#/components/schemas/Calls" }
+        branches:
+          description: As in a one-shot transaction, for participants that no call has joined.
+          type: object
+          maxProperties: 64
+          additionalProperties: true
         result:
           description: "Only under a key: the initiator's own result, any JSON of up to 16 KiB. null is none."
         after: { $ref: "#/components/schemas/After" }

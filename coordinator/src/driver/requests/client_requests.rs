@@ -9,8 +9,7 @@ use unanimo_core::coordinator::{
 };
 use unanimo_core::table::Proposal;
 use unanimo_core::{
-    Decision, Members, PromiseReports, Receipts, Request, RequestHash, Transaction, TransactionId,
-    TransactionInput,
+    Decision, Members, PromiseReports, Request, RequestHash, Transaction, TransactionId, TransactionInput,
 };
 use unanimo_trace::Span;
 
@@ -45,15 +44,12 @@ impl Driver {
         self.join_or_start(request, timing, None).await
     }
 
-    /// Commits an interactive transaction, whose members know their operations.
+    /// Commits an interactive transaction.
     pub(crate) async fn commit(
         &self,
-        transaction: TransactionId,
-        members: Members,
-        receipts: &Receipts,
+        request: CommitRequest<'_>,
         timing: Timing,
     ) -> Result<Decision, DriverError> {
-        let request = CommitRequest::interactive(transaction, &members, receipts);
         self.join_or_start(request, timing, None).await
     }
 

@@ -9,7 +9,7 @@ use unanimo_core::coordinator::{
     query_key, resolve_key,
 };
 use unanimo_core::table::{Command, CommandResult, KeyBinding, Level};
-use unanimo_core::{Decision, Members, Receipts, TransactionId, Vote};
+use unanimo_core::{Decision, Members, TransactionId, Vote};
 
 use crate::driver::transaction_usage::InFlightSlot;
 use crate::driver::{Driver, DriverError, Timing};
@@ -80,8 +80,8 @@ impl Driver {
         let decision = match resolution {
             KeyResolution::Run => self.join_or_start(bound, timing, slot).await?,
             KeyResolution::Adopt(members) => {
-                let no_receipts = Receipts::new();
-                self.commit(transaction, members, &no_receipts, timing).await?
+                self.commit(CommitRequest::adopting(&binding, &members), timing)
+                    .await?
             }
             // The record has been forgotten since the decision.
             KeyResolution::AwaitDecision => return Err(DriverError::Unknown),

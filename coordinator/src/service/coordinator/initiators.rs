@@ -7,8 +7,8 @@ use tonic::{Extensions, Request, Response, Status};
 use unanimo_core::attempt::{self, Attempt};
 use unanimo_core::coordinator::{AnswerWhen, ClientKey, CommitRequest, KeyedRequest};
 use unanimo_core::{
-    AbortReason, Cause, Decision, IdempotencyKey, Members, Output, Reason, Receipts, TransactionId, Vote,
-    access,
+    AbortReason, Cause, Decision, IdempotencyKey, Members, Operations, Output, Reason, Receipts,
+    TransactionId, Vote, access,
 };
 use unanimo_proto::identity::check_pinned;
 use unanimo_proto::v1::get_outcome_reply::Known;
@@ -21,7 +21,7 @@ use unanimo_transport::Deadline;
 
 use super::CoordinatorService;
 use crate::driver::{DecidedAttempt, DriverError, Timing};
-use crate::service::access::{check_participants, client, holder, may_read_values};
+use crate::service::access::{check_may_use_keys, check_participants, client, holder, may_read_values};
 use crate::service::{GrpcResult, LeaderClient};
 
 /// The key of a call, and the aborted attempt that the call follows.
@@ -51,6 +51,19 @@ impl KeyUse {
         let after = after.map(transaction_from_wire).transpose()?;
         Ok(Some(Self { key, after }))
     }
+}
+
+/// The operations in a `Commit`, each for one of its members.
+fn operations_for(members: &Members, branches: Vec<v1::Branch>) -> Result<Operations, Status> {
+    let mut operations = Operations::new();
+    for (participant, operation) in operation_branches(branches)? {
+        if !members.contains(&participant) || operations.insert(participant.clone(), operation).is_some() {
+            return Err(malformed(format!(
+                "branches: {participant} is named twice, or is missing in participants"
+            )));
+        }
+    }
+    Ok(operations)
 }
 
 impl CoordinatorService {
@@ -116,6 +129,7 @@ impl CoordinatorService {
         let transaction = transaction_from_wire(&message.transaction)?;
         let members = members_from_wire("participants", &message.participants)?;
         let receipts = receipts_from_wire(&message.receipts, &members)?;
+        let operations = operations_for(&members, message.branches.clone())?;
         let key = KeyUse::parse(&message.idempotency_key, message.attempt.as_ref(), caller)?;
         let result = message
             .attempt
@@ -134,15 +148,10 @@ impl CoordinatorService {
             message.attempt.as_ref(),
         );
         let has_key = key.is_some();
+        let work = CommitRequest::mixed(transaction, &members, &receipts, &operations);
         let decided = match key {
-            None => DecidedAttempt::only(
-                transaction,
-                self.driver
-                    .commit(transaction, members, &receipts, timing)
-                    .await?,
-            ),
+            None => DecidedAttempt::only(transaction, self.driver.commit(work, timing).await?),
             Some(key) => {
-                let work = CommitRequest::interactive(transaction, &members, &receipts);
                 let (members, vote) = (members.clone(), initiator_vote_from_wire(result, None));
                 self.run_with_key(key, work, Attempt::Interactive { members, vote }, timing)
                     .await?
@@ -203,6 +212,9 @@ impl CoordinatorService {
     ) -> GrpcResult<v1::GetOutcomeReply> {
         let (message, caller) = (request.get_ref(), request.extensions());
         check_cluster(&self.cluster, &message.cluster)?;
+        if !message.idempotency_key.is_empty() {
+            check_may_use_keys(caller)?;
+        }
         let found = match KeyUse::parse(&message.idempotency_key, None, caller)? {
             None => {
                 let transaction = transaction_from_wire(&message.transaction)?;

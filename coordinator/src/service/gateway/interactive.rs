@@ -8,15 +8,18 @@
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use unanimo_core::{CallNumber, Cause, IdempotencyKey, Output, Reason, TransactionId};
+use unanimo_core::{CallNumber, Cause, IdempotencyKey, Members, Output, Reason, TransactionId};
 use unanimo_proto::v1::coordinator_server::Coordinator as _;
-use unanimo_proto::{BRANCH_KEY, CallReports, Context, Doom, members_to_wire, receipts_to_wire, v1};
+use unanimo_proto::{
+    BRANCH_KEY, CallReports, Context, Doom, members_to_wire, operation_branches, operations_to_wire,
+    receipts_to_wire, v1,
+};
 
 use super::answer::{Answer, State};
 use super::call::{needs_key, parse_id, parse_timeout};
-use super::canonical::canonical;
+use super::canonical::{Object, canonical};
 use super::look_up::latest_attempt;
-use super::{Call, Problem, Response, body};
+use super::{Call, Problem, Response, body, submit};
 
 /// The time for the calls of a transaction, if its initiator gives none.
 const DEFAULT_TIMEOUT_MS: u32 = 30_000;
@@ -51,8 +54,11 @@ struct CallReply {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CommitBody {
+struct CommitBody<'a> {
     calls: Vec<CallReply>,
+    /// One-shot operations for further members.
+    #[serde(borrow)]
+    branches: Option<Object<'a>>,
     result: Option<Box<RawValue>>,
     after: Option<String>,
     timeout_ms: Option<u32>,
@@ -114,8 +120,12 @@ pub(super) async fn begin(mut call: Call<'_>, text: String) -> Result<Response, 
 }
 
 pub(super) async fn commit(mut call: Call<'_>, id: TransactionId, text: String) -> Result<Response, Problem> {
-    let body: CommitBody = body::parse(&text)?;
-    drop(text);
+    let body: CommitBody<'_> = body::parse(&text)?;
+    let branches = body
+        .branches
+        .map(submit::branches)
+        .transpose()?
+        .unwrap_or_default();
     call.start(body.timeout_ms)?;
     let ending = Ending::new(&call, id, body.calls, body.after.as_deref())?;
     let result = body.result.map(|result| output("result", &result)).transpose()?;
@@ -126,7 +136,7 @@ pub(super) async fn commit(mut call: Call<'_>, id: TransactionId, text: String) 
         Some(_) => ending.abort(None).await?,
         None => {
             ending
-                .commit(result, body.voting_timeout_ms.unwrap_or_default())
+                .commit(branches, result, body.voting_timeout_ms.unwrap_or_default())
                 .await?
         }
     };
@@ -199,8 +209,23 @@ impl<'a> Ending<'a> {
         })
     }
 
-    async fn commit(&self, result: Option<Output>, voting_timeout_ms: u32) -> Result<Answer, Problem> {
-        let (call, members) = (self.call, self.reports.members());
+    async fn commit(
+        &self,
+        mut branches: Vec<v1::Branch>,
+        result: Option<Output>,
+        voting_timeout_ms: u32,
+    ) -> Result<Answer, Problem> {
+        let (call, joined) = (self.call, self.reports.members());
+        let further = operation_branches(branches.clone()).map_err(Problem::malformed)?;
+        if let Some((twice, _)) = further.iter().find(|(member, _)| joined.contains(member)) {
+            self.send_abort(None).await?;
+            return Err(Problem::malformed(format!(
+                "{twice} has joined in a call, and cannot have a branch, too; the transaction is aborted"
+            )));
+        }
+        let further = further.into_iter().map(|(member, _)| member);
+        let members: Members = joined.iter().cloned().chain(further).collect();
+        branches.extend(operations_to_wire(&self.reports.operations()));
         if members.is_empty() {
             return Err(Problem::malformed(
                 "no participant has joined in these calls, so there is nothing to commit",
@@ -211,6 +236,7 @@ impl<'a> Ending<'a> {
             transaction: self.transaction.into(),
             participants: members_to_wire(&members),
             receipts: receipts_to_wire(&self.reports.receipts()),
+            branches,
             voting_timeout_ms,
             idempotency_key: self.key.as_ref().map_or(String::new(), ToString::to_string),
             attempt: self.key.as_ref().map(|_| v1::Attempt {

@@ -63,7 +63,7 @@ pub(super) async fn submit(mut call: Call<'_>, text: String) -> Result<Response,
     Ok(answer.into_response())
 }
 
-fn branches(Object(members): Object<'_>) -> Result<Vec<v1::Branch>, Problem> {
+pub(super) fn branches(Object(members): Object<'_>) -> Result<Vec<v1::Branch>, Problem> {
     let limit = Limits::default().members;
     if members.len() > limit {
         let error = unanimo_core::RequestError::TooManyBranches { limit };
