@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use unanimo_coordinator::{
-    ANY_NODE, CertCommand, ConfigCommand, MessagesCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
+    ANY_NODE, CertCommand, ConfigCommand, DelegatedCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
 };
 use unanimo_core::{Address, IdempotencyKey, TransactionId};
 
@@ -46,6 +46,9 @@ pub(crate) enum Command {
         /// Its data folder. By default unanimo/dev in $XDG_DATA_HOME, or in ~/.local/share.
         #[arg(long, value_name = "FOLDER")]
         data: Option<PathBuf>,
+        /// Also run an agent for this database, as the participant NAME. May be repeated.
+        #[arg(long, value_name = "NAME=URL")]
+        database: Vec<String>,
     },
     /// Check the configuration of a node, or show each of its settings.
     Config {
@@ -234,7 +237,7 @@ pub(crate) enum Command {
         node: String,
     },
     #[command(flatten)]
-    Messages(MessagesCommand),
+    Delegated(DelegatedCommand),
 }
 
 #[derive(Subcommand)]

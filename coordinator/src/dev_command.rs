@@ -5,7 +5,9 @@ use std::error::Error;
 use std::future::pending;
 use std::path::PathBuf;
 
-use unanimo_coordinator::{ANY_NODE, DevNode, LocalPage, until_terminated};
+use futures::future::select_all;
+use tokio::process::{Child, Command};
+use unanimo_coordinator::{ANY_NODE, DevNode, LocalPage, SiblingProgram, until_terminated};
 use unanimo_core::Address;
 use unanimo_transport::TcpConnector;
 
@@ -16,18 +18,57 @@ use crate::print;
 pub(crate) const LOG_FILTER: &str = "warn,openraft=error,unanimo_coordinator::raft::replica=error,unanimo_coordinator::cluster::own_address=error";
 
 /// Runs the cluster until it is terminated.
-pub(crate) async fn run(listen: &Address, data: Option<PathBuf>) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn run(
+    listen: &Address,
+    data: Option<PathBuf>,
+    databases: &[String],
+) -> Result<(), Box<dyn Error>> {
     let data = data.or_else(default_folder);
     let data = data.ok_or("this user has no home folder: name a data folder with --data")?;
     let terminated = until_terminated()?;
     let node = DevNode::start(Some(listen), &data).await?;
     let page = LocalPage::bind(TcpConnector::shared(), vec![node.address().to_string()], 0).await?;
     print(&instructions(&node, &page.url()))?;
+    let agents = databases
+        .iter()
+        .map(|database| start_agent(database, node.address()));
+    let mut agents = agents.collect::<Result<Vec<_>, _>>()?;
+    let failure = async {
+        if agents.is_empty() {
+            pending().await
+        }
+        select_all(agents.iter_mut().map(|agent| Box::pin(agent.wait())))
+            .await
+            .0
+    };
     // The page has no state, so it may end at any point.
     tokio::select! {
+        biased;
         ended = node.run_until(terminated) => Ok(ended?),
+        status = failure => match status? {
+            // Ctrl-C reaches the agents, too.
+            status if status.success() => Ok(()),
+            status => Err(format!("an agent has ended ({status})").into()),
+        },
         () = page.serve(pending()) => unreachable!("the page has ended without a shutdown"),
     }
+}
+
+/// Starts the agent for `NAME=URL`. It ends when the result is dropped.
+fn start_agent(database: &str, node: impl ToString) -> Result<Child, Box<dyn Error>> {
+    let named = database.split_once('=').filter(|(name, _)| !name.contains(':'));
+    let (name, url) = named.ok_or("--database needs NAME=URL, such as stock=postgres://localhost/stock")?;
+    let mut command = Command::from(SiblingProgram::AGENT.command());
+    command
+        .args(["--participant", name])
+        .env("UNANIMO_DATABASE", url)
+        .env("UNANIMO_CLUSTER", DevNode::CLUSTER)
+        .env("UNANIMO_COORDINATORS", node.to_string())
+        .env_remove("UNANIMO_CERTIFICATES")
+        .kill_on_drop(true);
+    Ok(command
+        .spawn()
+        .map_err(|error| SiblingProgram::AGENT.explain(error))?)
 }
 
 /// A folder that does not depend on the working directory. A service's database belongs to its cluster, and

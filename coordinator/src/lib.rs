@@ -76,8 +76,8 @@ mod service;
 pub use cluster::{BootstrapError, PeerError};
 pub use commands::{
     ANY_NODE, BackupError, CertCommand, CertError, ClusterCondition, ClusterOperator, ClusterStatus,
-    ConfigCommand, Explanation, MessagesCommand, MessagesError, Operator, OperatorError, RecoveryCommand,
-    TransactionList, TransactionQuery, duration, follow_revocations,
+    ConfigCommand, DelegatedCommand, DelegationError, Explanation, Operator, OperatorError, RecoveryCommand,
+    SiblingProgram, TransactionList, TransactionQuery, duration, follow_revocations,
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use ids::{IdSource, RandomIds};

@@ -58,9 +58,11 @@ impl Identity {
             Command::Serve { .. } | Command::Config { .. } if self.allow_plain_text => Err(
                 "this command does not accept --allow-plain-text: set allow_plain_text = true in the node's configuration file",
             ),
-            Command::Config { .. } | Command::Messages(_) if has_certificates || self.roles.is_some() => Err(
-                "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help",
-            ),
+            Command::Config { .. } | Command::Delegated(_) if has_certificates || self.roles.is_some() => {
+                Err(
+                    "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help",
+                )
+            }
             Command::Cert {
                 command: Cert::Make(_),
             } if has_certificates => Err(
@@ -162,7 +164,11 @@ async fn execute(
     identity.check_accepted_by(&command)?;
     match command {
         Command::Serve { config } => serve(config, &identity, log).await?,
-        Command::Dev { listen, data } => dev_command::run(&listen, data).await?,
+        Command::Dev {
+            listen,
+            data,
+            database,
+        } => dev_command::run(&listen, data, &database).await?,
         Command::Config { command } => print(&command.run()?)?,
         Command::Cert {
             command: Cert::Make(command),
@@ -271,7 +277,7 @@ async fn execute(
             }
         }
         Command::Snapshot { node } => identity.operator(&node).await?.snapshot().await?,
-        Command::Messages(command) => return Err(command.run(identity.allow_plain_text).into()),
+        Command::Delegated(command) => return Err(command.run(identity.allow_plain_text).into()),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The crates that are shipped, each with the crates of the workspace that it may depend on, without their
 /// prefix `unanimo-`. Tests may use any crate.
-const ALLOWED_DEPENDENCIES: [(&str, &str); 27] = [
+const ALLOWED_DEPENDENCIES: [(&str, &str); 29] = [
     ("core", ""),
     ("journal", ""),
     ("table", ""),
@@ -41,6 +41,9 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 27] = [
         "messages-command",
         "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs",
     ),
+    ("agent", "coordinator core mariadb participant postgres unanimo"),
+    // An independent judge of the others.
+    ("conform", ""),
     ("http", "core messages sql trace"),
     // The crate that a service names. All but `core` are behind features, and only its `test` has the
     // coordinator.

@@ -1,4 +1,4 @@
-# The programs `unanimo` and `unanimo-messages`. Build the image from the root of the repository:
+# The programs `unanimo`, `unanimo-agent` and `unanimo-messages`. Build the image from the root of the repository:
 #   docker build --file deploy/image/Dockerfile --tag unanimo:0.1.0 .
 
 FROM rust:1.100.1-slim-bookworm AS build
@@ -10,8 +10,8 @@ COPY . .
 ARG UNANIMO_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
     cargo build --locked --release --config profile.release.debug=false \
-        --package unanimo-coordinator --package unanimo-messages-command --bins \
-    && install -D --target-directory=/programs target/release/unanimo target/release/unanimo-messages
+        --package unanimo-coordinator --package unanimo-agent --package unanimo-messages-command --bins \
+    && install -D --target-directory=/programs target/release/unanimo target/release/unanimo-agent target/release/unanimo-messages
 
 FROM debian:12.12-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends libssl3 && rm -r /var/lib/apt/lists

@@ -318,7 +318,8 @@ def main():
     programs = make_folder(WORK / "built/programs", 0, 0, 0o755)
     check("strip", "--strip-debug", "-o", programs / "unanimo", unanimo)
     # A placeholder for the package and the image, because these tests never run this program.
-    os.link(programs / "unanimo", programs / "unanimo-messages")
+    for name in ("unanimo-agent", "unanimo-messages"):
+        os.link(programs / "unanimo", programs / name)
     {"compose": compose, "kubernetes": kubernetes, "debian": debian}[kind](programs)
 
 

@@ -105,6 +105,9 @@ pub struct ParticipantOptions {
     pub checkpoint_after: usize,
     #[doc(hidden)]
     pub databases: Databases,
+    /// For an agent: receives the transactions whose Abort arrives.
+    #[doc(hidden)]
+    pub decision_notices: Option<crate::database::tickets::DecisionNotices>,
 }
 
 /// The participants for which a database adapter was configured from these options or their clones. This
@@ -164,6 +167,7 @@ impl ParticipantOptions {
             segment_bytes: 64 * 1024 * 1024,
             checkpoint_after: 16_384,
             databases: Databases::default(),
+            decision_notices: None,
         }
     }
 

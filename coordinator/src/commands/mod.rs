@@ -10,7 +10,7 @@ mod arguments;
 mod cert;
 mod cluster;
 mod config;
-mod messages;
+mod delegated;
 mod operator;
 mod participant_state;
 mod recovery;
@@ -23,7 +23,7 @@ pub use cluster::{
 };
 pub(crate) use cluster::{Overview, ParticipantCache, SharedChannels};
 pub use config::ConfigCommand;
-pub use messages::{MessagesCommand, MessagesError};
+pub use delegated::{DelegatedCommand, DelegationError, SiblingProgram};
 pub use operator::{Operator, OperatorError, follow_revocations};
 pub use recovery::{BackupError, RecoveryCommand};
 pub(crate) use text::audit_object;

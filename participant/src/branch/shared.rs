@@ -17,6 +17,7 @@ use self::lookups::{AnswerSource, Lookups};
 use super::Dependencies;
 use super::entry::{Acknowledgement, Entry, Requester};
 use super::registry::Branches;
+use crate::database::tickets::DecisionNotices;
 use crate::error::Refusal;
 use crate::journal::{DatabaseJournal, SharedJournalClient};
 use crate::lifecycle::{Lifecycle, spawn_tracked};
@@ -34,6 +35,7 @@ pub(crate) struct SharedBranches {
     tasks: TaskTracker,
     local: LocalBranches,
     lookups: Lookups,
+    decision_notices: Option<DecisionNotices>,
 }
 
 impl SharedBranches {
@@ -55,6 +57,7 @@ impl SharedBranches {
             tasks: dependencies.tasks.clone(),
             lookups: Lookups::new(local.clone(), journal, dependencies),
             local,
+            decision_notices: dependencies.options.decision_notices.clone(),
         }
     }
 
@@ -69,6 +72,9 @@ impl SharedBranches {
         input: BranchInput,
         requester: Requester,
     ) {
+        if let (Some(notices), BranchInput::Abort) = (&self.decision_notices, &input) {
+            notices.add(transaction);
+        }
         let needs_lookup =
             |entry: &Entry, input: &BranchInput, now| self.local.needs_lookup(entry, input, now);
         if let Some((input, requester)) =

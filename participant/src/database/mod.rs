@@ -6,6 +6,7 @@
 //!
 //! - [`reservations`], [`HoldExpiry`] and [`DecisionQueue`] run reservations, and the holds that customers
 //!   take before there is a transaction.
+//! - [`tickets`] claims and ends the transactions that services in other languages have prepared.
 //! - [`Operations`] finds the service's function for an operation, and [`queries`] erases its type.
 //! - [`Handlers`] passes the queries of a request handler to the SQL transaction of its branch.
 //! - [`EarlierRuns`], [`sweep()`] and [`LocalHealth`] clean up after processes and calls that have died,
@@ -24,6 +25,7 @@ mod promise_checks;
 pub mod queries;
 pub mod reservations;
 mod sweep;
+pub mod tickets;
 
 use std::error::Error;
 

@@ -62,12 +62,15 @@ mod metrics;
 mod names;
 mod options;
 mod reservation;
+mod tickets;
 mod xa;
 
 pub use manager::MariaDb;
 pub use mysql_async;
 pub use options::MariaDbOptions;
 pub use reservation::{Holds, Reservation, Reservations};
+#[doc(hidden)]
+pub use tickets::MariaDbTickets;
 pub use unanimo_core::{HoldId, Output, Reason, Vote};
 #[doc(inline)]
 pub use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError, EscrowRefusal};

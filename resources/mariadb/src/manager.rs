@@ -5,10 +5,11 @@ use std::sync::Arc;
 use unanimo_participant::ParticipantOptions;
 use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError};
 use unanimo_participant::database::reservations::{BatchReservation, Service};
+use unanimo_participant::database::tickets::{Agent, Claims};
 use unanimo_sql::mariadb::connection_string::{ConnectError, parse};
 use unanimo_sql::mariadb::sql::Sql;
 use unanimo_sql::mariadb::target::Target;
-use unanimo_sql::pool_size;
+use unanimo_sql::{BoxError, pool_size};
 
 use crate::branch::database::{Database, Promises};
 use crate::branch::sweep::spawn_sweeps;
@@ -17,6 +18,7 @@ use crate::checks::{check, check_xa, with_check_timeout};
 use crate::names::{Incarnation, Names};
 use crate::options::MariaDbOptions;
 use crate::reservation::{OneAtATime, Reservation, Reservations, check_tables};
+use crate::tickets::MariaDbTickets;
 use crate::xa::Xa;
 
 /// A MariaDB or MySQL server that can keep the promises of a participant. Its methods turn it into the
@@ -105,11 +107,26 @@ impl MariaDb {
         Ok(self.reserving(Service::Escrow(Box::new(table))))
     }
 
+    /// The resource manager of `unanimo agent`. Installs the tables and procedures for tickets.
+    #[doc(hidden)]
+    pub async fn agent(
+        self,
+    ) -> Result<Agent<Reservations<Claims<MariaDbTickets>>, MariaDbTickets>, BoxError> {
+        let database = self.open_for_reservations();
+        let tickets = MariaDbTickets::install(Arc::clone(&database)).await?;
+        let claims = Service::Batched(Box::new(Claims(tickets.clone())));
+        Ok(Agent::new(Reservations::new(database, claims), tickets))
+    }
+
     fn reserving<R: 'static>(self, service: Service<Sql>) -> Reservations<R> {
         tracing::info!(
             participant = %self.names.participant,
             "participant with reservations; arbitrary SQL and interactive transactions need MariaDb::xa"
         );
+        Reservations::new(self.open_for_reservations(), service)
+    }
+
+    fn open_for_reservations(self) -> Arc<Database> {
         let database = Arc::new(Database::new(
             &self.options,
             self.names,
@@ -117,7 +134,7 @@ impl MariaDb {
             Promises::Reserved,
         ));
         spawn_sweeps(&database, self.options.sweep_pause);
-        Reservations::new(database, service)
+        database
     }
 
     /// The resource manager of a service whose SQL runs in XA transactions. Without [`Xa::on`] it only joins

@@ -57,10 +57,13 @@ mod reservation;
 mod reservation_table;
 mod row_key;
 mod server;
+mod tickets;
 
 pub use manager::{Postgres, PostgresManager};
 pub use options::PostgresOptions;
 pub use reservation::{Holds, Reservation, Reservations};
+#[doc(hidden)]
+pub use tickets::PostgresTickets;
 pub use tokio_postgres;
 pub use unanimo_core::{HoldId, Output, Reason, Vote};
 #[doc(inline)]

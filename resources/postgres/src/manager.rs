@@ -11,6 +11,7 @@ use unanimo_core::{Reason, Vote};
 use unanimo_participant::database::queries::{self, BoxedQueries, Queries, Run, VoteResult};
 use unanimo_participant::database::reservations::escrow::{Escrow, EscrowError};
 use unanimo_participant::database::reservations::{BatchReservation, Service};
+use unanimo_participant::database::tickets::{Agent, Claims};
 use unanimo_participant::database::{Handlers, Operations, is_ticket};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -34,6 +35,7 @@ use crate::options::PostgresOptions;
 use crate::promise::PromiseKind;
 use crate::reservation::{OneAtATime, Reservation, Reservations, check_tables};
 use crate::server::Server;
+use crate::tickets::PostgresTickets;
 
 /// Upper bound of the operation timeout, because `Duration::MAX` overflows an instant.
 const MAX_OPERATION_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -48,6 +50,20 @@ pub struct PostgresManager<D: Driver> {
 
 /// The resource manager of a service that uses `tokio-postgres`.
 pub type Postgres = PostgresManager<TokioPostgres>;
+
+impl Postgres {
+    /// The resource manager of `unanimo agent`. Installs the tables and functions for tickets.
+    #[doc(hidden)]
+    pub async fn agent(
+        self,
+    ) -> Result<Agent<Reservations<Claims<PostgresTickets>>, PostgresTickets>, BoxError> {
+        let tickets = PostgresTickets::install(Arc::clone(&self.database)).await?;
+        Ok(Agent::new(
+            self.batch_reservation(Claims(tickets.clone())),
+            tickets,
+        ))
+    }
+}
 
 impl<D: Driver> Clone for PostgresManager<D> {
     fn clone(&self) -> Self {

@@ -30,13 +30,13 @@ fn generation_tag(run: &str) -> String {
 }
 
 /// The condition that selects this participant's row.
-pub(super) fn own_row(names: &Names) -> String {
+pub(crate) fn own_row(names: &Names) -> String {
     row_key::condition(&literal(&names.owner()))
 }
 
 /// The condition that a participant's generation began in this run of the server, and in this copy of the
 /// table.
-pub(super) fn began_here() -> String {
+pub(crate) fn began_here() -> String {
     format!(
         "server_run = {RUN} and (generation & {}) = {}",
         u32::MAX,

@@ -79,6 +79,13 @@ pub static BINDINGS: Schema = Schema::new(
     files!("mariadb" / "bindings": "001_tables"),
 );
 
+/// The claims and marks of an agent's tickets.
+pub static TICKETS: Schema = Schema::new(
+    "tickets",
+    files!("postgres" / "tickets": "001_tables"),
+    files!("mariadb" / "tickets": "001_tables"),
+);
+
 /// The outbox.
 pub static OUTBOX: Schema = Schema::new(
     "outbox",
