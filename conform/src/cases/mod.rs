@@ -51,7 +51,7 @@ pub(crate) const CASES: &[Case] = &[
     case!("work-swallow", traps::check("swallow", Either), "After a swallowed SQL error the earlier writes commit, or the transaction aborts."),
     case!("work-autocommit", traps::check("autocommit", Either), "A write outside of a block joins, or aborts the transaction."),
     case!("work-executor", traps::check("executor", Either), "A write on an executor or in a new task joins, or aborts the transaction."),
-    case!("work-late", traps::check("late", Either), "A flush after the block never commits by itself."),
+    case!("work-late", traps::late_flush, "A flush after the block never commits by itself."),
     case!("work-hook", traps::check("hook", Either), "No commit hook runs for a transaction that aborts."),
     case!("pool", joining::pool, "Connections return to the pool fit for local writes."),
 

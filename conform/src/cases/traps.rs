@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::rig::Rig;
 use crate::transaction::{Decision, Transaction};
-use crate::{Result, describe, http, random_id};
+use crate::{PATIENCE, Result, describe, http, random_id};
 
 /// What has to become of a request to commit.
 #[derive(Clone, Copy)]
@@ -29,11 +29,25 @@ pub(super) async fn check(rig: &Rig, how: &str, verdict: Verdict) -> Result {
     Ok(())
 }
 
+/// The rows alone cannot show a late flush, because it updates a row that is only prepared. On PostgreSQL it finds no row,
+/// so a trigger has to note it. On MySQL it waits for the ticket's lock, by default for longer than the kit's patience.
+pub(super) async fn late_flush(rig: &Rig) -> Result {
+    let before = rig.database.local_updates().await?;
+    check(rig, "late", Verdict::Either).await?;
+    ensure!(
+        rig.database.local_updates().await? == before,
+        "an update has committed outside of the joined transaction"
+    );
+    Ok(())
+}
+
 async fn run(rig: &Rig, how: &str, verdict: Verdict, decision: Decision) -> Result {
     let (witness, id) = (random_id(), random_id());
     let mut transaction = Transaction::begin(rig).await?;
     transaction.work("insert", &witness).await?.expect_ticket()?;
-    let call = transaction.work(how, &id).await?;
+    let call = tokio::time::timeout(PATIENCE, transaction.work(how, &id)).await;
+    let call =
+        call.map_err(|_| "the handler does not reply, as if it waited for a lock of its own ticket")??;
     let outcome = transaction.end(decision).await?;
     rig.settle().await?;
     let audit = if outcome.is_committed() {

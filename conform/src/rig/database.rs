@@ -9,6 +9,19 @@ use tokio_postgres::{NoTls, SimpleQueryMessage};
 use super::CLUSTER;
 use crate::{PATIENCE, Result, describe};
 
+/// Installs a trigger that notes each update outside of a joined transaction, even one that finds no row.
+const NOTE_LOCAL_UPDATES: &str = "
+do $$ begin
+    if not exists (select from pg_trigger where tgrelid = 'conform_rows'::regclass and tgname = 'conform_updates') then
+        set local lock_timeout = '20s';
+        create table if not exists conform_updates ();
+        create or replace function conform_note_update() returns trigger language plpgsql
+            as 'begin insert into conform_updates default values; return null; end';
+        create trigger conform_updates after update on conform_rows for each statement
+            when (coalesce(current_setting('unanimo.transaction', true), '') = '') execute function conform_note_update();
+    end if;
+end $$";
+
 pub(crate) struct Database {
     url: String,
     connection: Connection,
@@ -106,6 +119,17 @@ impl Database {
             .query(&format!("select n from conform_rows where id = '{id}'"))
             .await?;
         Ok(rows.first().map(|row| row[0].parse()).transpose()?)
+    }
+
+    /// Returns a count that grows with each update that commits locally. MySQL and MariaDB have no trigger for that.
+    pub(crate) async fn local_updates(&self) -> Result<Option<u64>> {
+        if let Connection::MySql(_) = self.connection {
+            return Ok(None);
+        }
+        self.query(NOTE_LOCAL_UPDATES).await?;
+        Ok(Some(
+            self.query("select count(*) from conform_updates").await?[0][0].parse()?,
+        ))
     }
 
     /// Returns the topic, the type and the payload of each committed message with this key.
