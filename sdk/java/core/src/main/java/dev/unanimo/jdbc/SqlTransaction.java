@@ -1,0 +1,250 @@
+package dev.unanimo.jdbc;
+
+import dev.unanimo.context.Failure;
+import dev.unanimo.context.Failure.Cause;
+import dev.unanimo.context.Scope;
+import java.sql.SQLException;
+import java.util.Optional;
+import java.util.regex.Pattern;
+
+/**
+ * The SQL transactions of one connection. Within a scope each statement runs in a joined or in a read-only one, so none
+ * commits locally. The first statement decides which, because JDBC has no call that begins a transaction.
+ */
+final class SqlTransaction {
+    private sealed interface State {
+    }
+
+    private enum Unjoined implements State {
+        /** No statement has run. */
+        IDLE,
+        /** The application has ended its transaction within a scope, and has not begun another. A late flush must fail. */
+        ENDED,
+        /** The transaction began outside of any scope. */
+        LOCAL,
+        /** The server refuses writes. */
+        READ_ONLY,
+    }
+
+    private record Joined(Scope scope, Dialect.Branch branch) implements State {
+    }
+
+    private static final Pattern TRANSACTION_CONTROL = Pattern.compile(
+            "(?is)(?>\\s+|/\\*.*?\\*/|--[^\\n]*)*+"
+                    + "(begin\\b(?!\\s+not\\s+atomic)|(commit|end|abort|xa|(start|prepare)\\s+transaction)\\b"
+                    + "|rollback\\b(?!(\\s+work|\\s+transaction)?\\s+to\\b))");
+    private static final String WRITE_IN_READ_ONLY = "25006";
+    /** MySQL and MariaDB refuse to end an XA branch in any other way, and the branch carries on. */
+    private static final String REFUSED_IN_XA = "XAE07";
+
+    private final Lease lease;
+    private final String participant;
+    private final Optional<Scope> origin = Scope.current();
+    private State state = Unjoined.IDLE;
+    private boolean autoCommit;
+    private boolean readOnly;
+
+    SqlTransaction(Lease lease, String participant) throws SQLException {
+        this.lease = lease;
+        this.participant = participant;
+        this.autoCommit = lease.get().getAutoCommit();
+    }
+
+    boolean isAutoCommit() {
+        return autoCommit;
+    }
+
+    void beforeSetAutoCommit(boolean next) throws SQLException {
+        if (next != autoCommit && state instanceof Joined joined) {
+            prepare(joined);
+        } else if (next != autoCommit) {
+            endReadOnlyStatement("commit");
+            state = Unjoined.IDLE;
+        } else if (state == Unjoined.ENDED) {
+            state = Unjoined.IDLE;
+        }
+        autoCommit = next;
+    }
+
+    /** Drivers refuse some setters within an SQL transaction, and the application knows of none in autocommit. */
+    void beforeSetter() throws SQLException {
+        endReadOnlyStatement("commit");
+    }
+
+    void setReadOnly(boolean next) throws SQLException {
+        beforeSetter();
+        readOnly = next;
+        if (next) {
+            scope().ifPresent(Scope::markReadOnly);
+        }
+    }
+
+    /** Refuses SQL that would end the joined or read-only transaction, and so let the next statement escape. */
+    void checkText(String sql) throws SQLException {
+        var scope = scope();
+        if (scope.isPresent() && TRANSACTION_CONTROL.matcher(sql).lookingAt()) {
+            throw forbid(scope.get(), "SQL cannot begin or end a transaction here: use setAutoCommit(false) and commit()");
+        }
+    }
+
+    void beforeStatement() throws SQLException {
+        endReadOnlyStatement("commit");
+        if (state instanceof Joined || state == Unjoined.READ_ONLY) {
+            return;
+        }
+        var scope = scope();
+        if (scope.isEmpty()) {
+            state = autoCommit ? Unjoined.IDLE : Unjoined.LOCAL;
+        } else if (state == Unjoined.LOCAL) {
+            throw forbid(scope.get(), "this SQL transaction began before the Unanimo transaction: begin it inside");
+        } else if (state == Unjoined.IDLE && !autoCommit && !readOnly) {
+            join(scope.get());
+        } else {
+            Dialect.execute(lease.get(), dialect().beginReadOnly(autoCommit));
+            state = Unjoined.READ_ONLY;
+        }
+    }
+
+    /** Records what a failed statement means for the scope, even if the application ignores it. Returns what to throw. */
+    SQLException afterError(SQLException error) {
+        var scope = scope();
+        if (scope.isEmpty()) {
+            return error;
+        }
+        try {
+            boolean refusedWrite = state == Unjoined.READ_ONLY && WRITE_IN_READ_ONLY.equals(error.getSQLState());
+            if (refusedWrite) {
+                error = (SQLException) forbid(scope.get(), "a write outside of the joined transaction was refused: make it in "
+                        + "a @Transactional method, or between setAutoCommit(false) and commit()").initCause(error);
+            } else if (REFUSED_IN_XA.equals(error.getSQLState())) {
+                scope.get().fail(new Failure(Cause.FAILED, participant, "a statement has tried to end the joined transaction, "
+                        + "as DDL does: run it in Unanimo.outside (" + error.getMessage() + ")"));
+            } else if (dialect().isBusy(error)) {
+                scope.get().fail(new Failure(Cause.BUSY, participant, error.getMessage()));
+            }
+            endReadOnlyStatement("rollback");
+        } catch (SQLException e) {
+            error.addSuppressed(e);
+        }
+        return error;
+    }
+
+    void commit() throws SQLException {
+        if (state instanceof Joined joined) {
+            prepare(joined);
+        } else if (!lease.isVacant()) {
+            lease.get().commit();
+            ended();
+        }
+    }
+
+    void rollBack() throws SQLException {
+        var failure = Failure.unspecified("the service has rolled back");
+        if (state instanceof Joined joined) {
+            abandon(joined, failure);
+            return;
+        }
+        // An ORM may roll back before its first flush, and has lost its changes all the same.
+        if (state == Unjoined.IDLE && !autoCommit && !readOnly) {
+            scope().ifPresent(scope -> scope.fail(failure));
+        }
+        if (!lease.isVacant()) {
+            lease.get().rollback();
+            ended();
+        }
+    }
+
+    /** Leaves nothing of a scope on the connection, before the pool gets it back. */
+    void beforeClose() {
+        if (state instanceof Joined joined) {
+            abandon(joined, Failure.unspecified("a joined connection was closed without commit()"));
+        } else if (state == Unjoined.READ_ONLY) {
+            try {
+                Dialect.execute(lease.get(), "rollback");
+            } catch (SQLException _) {
+                lease.discard();
+            }
+        }
+        state = Unjoined.IDLE;
+    }
+
+    /** A connection that was taken within a scope stays in it on a thread that has none. */
+    private Optional<Scope> scope() {
+        return state instanceof Joined joined ? Optional.of(joined.scope()) : Scope.currentOr(origin.filter(Scope::isOpen));
+    }
+
+    private Dialect dialect() throws SQLException {
+        return Dialect.of(lease.get());
+    }
+
+    private void ended() {
+        if (!autoCommit) {
+            state = scope().isPresent() ? Unjoined.ENDED : Unjoined.IDLE;
+        }
+    }
+
+    /** In autocommit, each statement has its own read-only transaction, which stays open while its rows are read. */
+    private void endReadOnlyStatement(String sql) throws SQLException {
+        if (state == Unjoined.READ_ONLY && autoCommit) {
+            Dialect.execute(lease.get(), sql);
+            state = Unjoined.IDLE;
+        }
+    }
+
+    private void join(Scope scope) throws SQLException {
+        var dialect = dialect();
+        var joined = new Joined(scope, dialect.branch(lease.get(), scope.context(), participant));
+        if (!scope.beginBranch(participant)) {
+            throw tooLate();
+        }
+        try {
+            joined.branch().join();
+            state = joined;
+        } catch (SQLException e) {
+            throw abandon(joined, dialect, e);
+        }
+    }
+
+    private void prepare(Joined joined) throws SQLException {
+        var dialect = dialect();
+        String ticket;
+        try {
+            ticket = joined.branch().prepare();
+        } catch (SQLException e) {
+            throw abandon(joined, dialect, e);
+        }
+        state = Unjoined.ENDED;
+        if (!joined.branch().detach()) {
+            lease.discard();
+        }
+        if (!joined.scope().endBranch(participant, ticket)) {
+            throw tooLate();
+        }
+    }
+
+    private SQLException abandon(Joined joined, Dialect dialect, SQLException error) {
+        String text = dialect.explain(error);
+        abandon(joined, new Failure(dialect.isBusy(error) ? Cause.BUSY : Cause.FAILED, participant, text));
+        return new SQLException(text, error.getSQLState(), error.getErrorCode(), error);
+    }
+
+    private void abandon(Joined joined, Failure failure) {
+        joined.scope().failBranch(participant, failure);
+        state = Unjoined.ENDED;
+        try {
+            joined.branch().rollBack();
+        } catch (SQLException _) {
+            lease.discard();
+        }
+    }
+
+    private SQLException forbid(Scope scope, String text) {
+        scope.fail(new Failure(Cause.FAILED, participant, text));
+        return new SQLException("unanimo: " + text, "25000");
+    }
+
+    private static SQLException tooLate() {
+        return new SQLException("unanimo: this process has finished its part of the transaction: wait for all tasks "
+                + "before you return, or run this one in Unanimo.outside", "25000");
+    }
+}
