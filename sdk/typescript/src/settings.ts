@@ -1,0 +1,66 @@
+/** Reads and checks the settings. An argument wins over its variable. */
+
+import { BlockList, isIPv6 } from "node:net";
+import { UsageError } from "./errors.ts";
+
+export interface Settings {
+  /** The cluster's name. Default: `UNANIMO_CLUSTER`, or `dev`. */
+  cluster?: string;
+  /** The nodes, as `host:port`. Default: `UNANIMO_COORDINATORS`, or `127.0.0.1:7101`. */
+  coordinators?: string | readonly string[];
+  /** A folder with `ca.crt`, `tls.crt` and `tls.key`. Default: `UNANIMO_CERTIFICATES`, or plain text. */
+  certificates?: string;
+  /** Whether to reach other machines without a certificate. Default: `UNANIMO_ALLOW_PLAIN_TEXT`. */
+  allowPlainText?: boolean;
+}
+
+export interface Address {
+  host: string;
+  port: number;
+}
+
+export interface Route {
+  addresses: Address[];
+  certificates: string | undefined;
+}
+
+const LOOPBACK = new BlockList();
+LOOPBACK.addSubnet("127.0.0.0", 8);
+LOOPBACK.addAddress("::1", "ipv6");
+
+export function clusterName(settings: Pick<Settings, "cluster">): string {
+  return settings.cluster || process.env.UNANIMO_CLUSTER || "dev";
+}
+
+export function route(settings: Settings): Route {
+  const given = [settings.coordinators ?? []].flat().join(",");
+  const addresses = (given || process.env.UNANIMO_COORDINATORS || "127.0.0.1:7101").split(",").map(parseAddress);
+  const certificates = settings.certificates || process.env.UNANIMO_CERTIFICATES || undefined;
+  const allowPlainText = settings.allowPlainText ?? parseFlag("UNANIMO_ALLOW_PLAIN_TEXT");
+  const remote = addresses.find(({ host }) => !isLoopback(host));
+  if (remote && !certificates && !allowPlainText) {
+    throw new UsageError(
+      `${remote.host} would be reached in plain text: set UNANIMO_CERTIFICATES, or UNANIMO_ALLOW_PLAIN_TEXT=true`,
+    );
+  }
+  return { addresses, certificates };
+}
+
+function parseAddress(text: string): Address {
+  const [, bracketed, name, port] = /^(?:\[([\da-f:.]+)\]|([\w.-]+)):(\d{1,5})$/i.exec(text.trim()) ?? [];
+  const host = bracketed ?? name;
+  if (!host || Number(port) < 1 || Number(port) > 65535) {
+    throw new UsageError(`${JSON.stringify(text)} is no address of a coordinator: write host:port`);
+  }
+  return { host, port: Number(port) };
+}
+
+function parseFlag(variable: string): boolean {
+  const value = process.env[variable] || "false";
+  if (value !== "true" && value !== "false") throw new UsageError(`${variable} is ${value}: write true or false`);
+  return value === "true";
+}
+
+function isLoopback(host: string): boolean {
+  return host === "localhost" || LOOPBACK.check(host, isIPv6(host) ? "ipv6" : "ipv4");
+}
