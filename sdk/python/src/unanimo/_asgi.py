@@ -1,0 +1,75 @@
+"""The middleware for ASGI."""
+
+from collections.abc import Awaitable, Callable, MutableMapping
+from typing import Any
+
+from . import _guards, _serving, _settings, _wire
+from ._errors import Refusal
+from ._scope import entered
+
+type Message = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[Message]]
+type Send = Callable[[Message], Awaitable[None]]
+
+_REQUEST_HEADERS = {name.encode() for name in _wire.REQUEST_HEADERS}
+_BRANCH = _wire.BRANCH.encode()
+
+
+class Middleware:
+    """Makes each request with `unanimo-context` a part of its caller's transaction."""
+
+    def __init__(self, app: Callable[..., Awaitable[None]], *, cluster: str | None = None) -> None:
+        self._app = app
+        self._cluster = _settings.cluster(cluster)
+        _guards.install()
+
+    async def __call__(self, request: Message, receive: Receive, send: Send) -> None:
+        if request["type"] != "http":
+            await self._app(request, receive, send)
+            return
+        try:
+            scope = _serving.open_scope(_take_headers(request), self._cluster)
+        except ValueError as error:
+            await _reply(send, _serving.bad_context(error))
+            return
+        started = False
+
+        async def send_with_reports(message: Message) -> None:
+            nonlocal started
+            if message["type"] == "http.response.start":
+                started = True
+                if scope:
+                    headers = [header for header in message.get("headers", ()) if header[0].lower() != _BRANCH]
+                    message = {**message, "headers": [*headers, (_BRANCH, _serving.close_scope(scope).encode())]}
+            await send(message)
+
+        try:
+            # Also without a scope, because a server may start a request in a copy of the previous one's context.
+            with entered(scope):
+                await self._app(request, receive, send_with_reports)
+        except Exception as error:
+            if started or not (scope or isinstance(error, Refusal)):
+                raise
+            if scope:
+                scope.fail_with(error)
+            await _reply(send_with_reports, _serving.failed(error))
+            if not isinstance(error, Refusal):
+                raise
+
+
+def _take_headers(request: Message) -> dict[str, str]:
+    taken: dict[str, list[str]] = {}
+    others = []
+    for name, value in request["headers"]:
+        if name.lower() in _REQUEST_HEADERS:
+            taken.setdefault(name.lower().decode(), []).append(value.decode("latin-1"))
+        else:
+            others.append((name, value))
+    request["headers"] = others
+    return {name: ",".join(values) for name, values in taken.items()}
+
+
+async def _reply(send: Send, problem: _serving.Problem) -> None:
+    headers = [(name.encode(), value.encode()) for name, value in problem.headers]
+    await send({"type": "http.response.start", "status": problem.status.value, "headers": headers})
+    await send({"type": "http.response.body", "body": problem.body})

@@ -1,0 +1,32 @@
+"""Writes messages into the outbox, through whichever library holds the SQL transaction."""
+
+from importlib import import_module
+from typing import Any
+
+from ._drivers import libraries
+from ._errors import UsageError
+
+type Message = tuple[str, str, str, bytes]
+
+_LIBRARIES = ("psycopg", "pymysql", "sqlalchemy", "django")
+
+
+def statement(vendor: str) -> str:
+    return f"{'select' if vendor == 'postgresql' else 'call'} unanimo_send(%s, %s, %s, %s)"
+
+
+def send(connection: object, *, topic: str, key: str, type: str, payload: bytes) -> None:
+    """Sends a message if the SQL transaction of a connection or a session commits, joined or not."""
+    _adapter(connection).send(connection, (topic, key, type, payload))
+
+
+async def asend(connection: object, *, topic: str, key: str, type: str, payload: bytes) -> None:
+    """`send` for psycopg's `AsyncConnection` and SQLAlchemy's `AsyncSession`."""
+    await _adapter(connection).asend(connection, (topic, key, type, payload))
+
+
+def _adapter(connection: object) -> Any:
+    for library in _LIBRARIES:
+        if library in libraries(connection):
+            return import_module(f"._{library}", __package__)
+    raise UsageError(f"cannot send through a {type(connection).__name__}: pass the block's connection or session")

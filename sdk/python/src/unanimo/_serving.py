@@ -1,0 +1,65 @@
+"""The part of serving a call that ASGI and WSGI share: the request's headers, and the reply's."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from http import HTTPStatus
+
+from . import _wire
+from ._errors import Refusal
+from ._scope import Scope
+from ._wire import Context, Failure
+
+_IDLE = Failure("", "the handler has neither joined nor made a call: if it only reads, call unanimo.only_reads()")
+
+
+def open_scope(headers: Mapping[str, str], cluster: str) -> Scope | None:
+    """Raises `ValueError` if the handler must not see the call."""
+    if _wire.CONTEXT not in headers:
+        return None
+    context = Context.parse(headers[_wire.CONTEXT])
+    if context.cluster != cluster:
+        raise ValueError(f"the context is of cluster {context.cluster}, not {cluster}: check UNANIMO_CLUSTER")
+    if context.remaining_ms == 0:
+        raise ValueError("the context has expired: give the transaction a timeout whose deadline covers all calls")
+    if not _wire.is_call_number(headers.get(_wire.CALL, "")):
+        raise ValueError(f"the number of the call is missing or damaged: pass the header {_wire.CALL} on unchanged")
+    return Scope(context, headers[_wire.CALL], headers.get(_wire.PATH, ""))
+
+
+def close_scope(scope: Scope) -> str:
+    """Returns the reply's `unanimo-branch`."""
+    record, context, number = scope.close(), scope.context, scope.number
+    reports = [context.joined(number, ticket.participant, ticket.name) for ticket in record.tickets]
+    for call in record.calls:
+        status, branch = call.reply
+        reports += filter(None, [branch, context.replied(call.number, status)])
+    if record.failure:
+        reports.append(context.refused(number, record.failure))
+    return ",".join(reports) or (context.untouched(number) if scope.only_reads else context.refused(number, _IDLE))
+
+
+@dataclass(frozen=True)
+class Problem:
+    """A reply that the middleware writes itself."""
+
+    status: HTTPStatus
+    body: bytes
+
+    @property
+    def headers(self) -> list[tuple[str, str]]:
+        return [("content-type", "application/problem+json"), ("content-length", str(len(self.body)))]
+
+
+def bad_context(error: ValueError) -> Problem:
+    return _problem(HTTPStatus.BAD_REQUEST, cause="failed", effect="none", detail=str(error))
+
+
+def failed(error: Exception) -> Problem:
+    if isinstance(error, Refusal):
+        return _problem(HTTPStatus.CONFLICT, cause="refused", effect="abort", detail=str(error), refusal=error.value)
+    return _problem(HTTPStatus.INTERNAL_SERVER_ERROR, cause="failed", effect="abort", detail="the handler has failed")
+
+
+def _problem(status: HTTPStatus, **fields: object) -> Problem:
+    return Problem(status, json.dumps({"status": status, "title": status.phrase} | fields).encode())
