@@ -3,6 +3,9 @@
 //! The kit knows no language. It starts a coordinator, agents and a test service that is written with the SDK, plays the
 //! initiator and a downstream service, and audits the database. It shares no code with the programs that it judges, so a
 //! mistake in one of their encoders cannot hide here.
+//!
+//! With `--participant` it checks an implementation of the gRPC service `Participant` instead. Only that
+//! part uses the project's generated messages.
 
 /// Fails the case with a formatted message unless the condition holds.
 macro_rules! ensure {
@@ -16,7 +19,10 @@ macro_rules! ensure {
 mod cases;
 mod headers;
 mod http;
+mod participant;
+mod process;
 mod rig;
+mod runner;
 mod transaction;
 
 use std::error::Error;
@@ -25,11 +31,9 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use clap::builder::PossibleValuesParser;
-use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cases::{CASES, Case, NOTHING_LEFT};
 use crate::rig::{Database, Rig};
+use crate::runner::{Case, Subject};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
@@ -41,16 +45,18 @@ const PATIENCE: Duration = Duration::from_secs(40);
 #[command(name = "unanimo conform", bin_name = "unanimo conform", version)]
 struct Arguments {
     /// A database for tests, as postgres://user:password@host:port/name or mysql://…
-    #[arg(long, value_name = "URL", required_unless_present = "list")]
+    #[arg(long, value_name = "URL", required_unless_present_any = ["list", "participant"])]
     database: Option<String>,
+    /// Check a participant that implements the gRPC endpoints by itself, instead of an SDK
+    #[arg(long, conflicts_with = "database")]
+    participant: bool,
     /// Run only these cases
-    #[arg(long, value_name = "CASE,…", value_delimiter = ',', hide_possible_values = true,
-          value_parser = PossibleValuesParser::new(CASES.iter().chain([&NOTHING_LEFT]).map(|case| case.name)))]
+    #[arg(long, value_name = "CASE,…", value_delimiter = ',')]
     only: Vec<String>,
     /// Print the cases with their rules, and run none
-    #[arg(long, exclusive = true)]
+    #[arg(long)]
     list: bool,
-    /// The command that starts the test service
+    /// The command that starts the test service, or the test participant
     #[arg(last = true, required_unless_present = "list")]
     command: Vec<String>,
 }
@@ -58,13 +64,20 @@ struct Arguments {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let Some(url) = &arguments.database else {
-        for case in CASES.iter().chain([&NOTHING_LEFT]) {
-            println!("{:<18} {}", case.name, case.rule);
-        }
-        return ExitCode::SUCCESS;
+    let command = arguments.command.clone();
+    let failures = if arguments.participant {
+        conform(&arguments, participant::CASES, async |folder| {
+            participant::Peer::new(command, folder).await
+        })
+        .await
+    } else {
+        let url = arguments.database.as_deref().unwrap_or_default();
+        conform(&arguments, cases::CASES, async |folder| {
+            Rig::new(Database::connect(url).await?, command, folder)
+        })
+        .await
     };
-    match conform(url, &arguments).await {
+    match failures {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::from(1),
         Err(error) => {
@@ -74,76 +87,29 @@ async fn main() -> ExitCode {
     }
 }
 
-/// Returns the number of failed cases. Whatever happens, no process and no prepared transaction of the run remains.
-async fn conform(url: &str, arguments: &Arguments) -> Result<usize> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    let database = Database::connect(url).await?;
-    let folder = tempfile::Builder::new().prefix("unanimo-conform-").tempdir()?;
-    let mut rig = Rig::new(database, arguments.command.clone(), folder.path())?;
-    let failures = tokio::select! {
-        failures = run_cases(&mut rig, &arguments.only) => failures,
-        _ = interrupt.recv() => Err("interrupted".into()),
-        _ = terminate.recv() => Err("terminated".into()),
-        _ = hangup.recv() => Err("the terminal has closed".into()),
-    };
-    if let Err(error) = rig.shut_down().await {
-        eprintln!("error: cleaning up failed: {}", describe(&*error));
+/// Lists or runs the selected cases, and returns the number of those that have failed.
+async fn conform<S: Subject>(
+    arguments: &Arguments,
+    cases: &[Case<S>],
+    create: impl AsyncFnOnce(&Path) -> Result<S>,
+) -> Result<usize> {
+    let only = &arguments.only;
+    for name in only {
+        ensure!(
+            cases.iter().any(|case| case.name == name),
+            "there is no case `{name}`: --list prints them"
+        );
     }
-    if !matches!(failures, Ok(0)) {
-        keep_logs(&folder.keep());
-    }
-    failures
-}
-
-fn keep_logs(folder: &Path) {
-    // The node's data is preallocated, and of no use without the node.
-    let _ = std::fs::remove_dir_all(folder.join(rig::NODE_DATA));
-    eprintln!(
-        "The logs of the service, the agents and the node are in {}",
-        folder.display()
-    );
-}
-
-async fn run_cases(rig: &mut Rig, only: &[String]) -> Result<usize> {
-    let start = Instant::now();
-    let mut verdicts = Vec::new();
-    for case in CASES {
-        if only.is_empty() || only.iter().any(|name| name == case.name) {
-            rig.start_missing().await?;
-            verdicts.push(run_case(rig, case).await?);
+    let is_selected =
+        |case: &&Case<S>| only.is_empty() || case.is_audit || only.iter().any(|name| name == case.name);
+    let cases: Vec<_> = cases.iter().filter(is_selected).collect();
+    if arguments.list {
+        for case in cases {
+            println!("{:<18} {}", case.name, case.rule);
         }
+        return Ok(0);
     }
-    verdicts.push(run_case(rig, &NOTHING_LEFT).await?);
-    let failures = verdicts.iter().filter(|holds| !**holds).count();
-    let seconds = start.elapsed().as_secs();
-    println!(
-        "{} passed, {failures} failed, in {seconds} s",
-        verdicts.len() - failures
-    );
-    Ok(failures)
-}
-
-/// Prints the case's line, and returns whether its rule holds.
-async fn run_case(rig: &mut Rig, case: &Case) -> Result<bool> {
-    let start = Instant::now();
-    match (case.run)(rig).await {
-        Ok(()) => {
-            println!("ok    {:<18} {:.1} s", case.name, start.elapsed().as_secs_f64());
-            Ok(true)
-        }
-        Err(error) => {
-            println!(
-                "FAIL  {:<18} {} Found: {}",
-                case.name,
-                case.rule,
-                describe(&*error).replace('\n', " ")
-            );
-            rig.discard_tickets().await?;
-            Ok(false)
-        }
-    }
+    runner::run(&cases, create).await
 }
 
 fn describe(error: &(dyn Error + 'static)) -> String {

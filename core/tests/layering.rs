@@ -43,7 +43,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 29] = [
     ),
     ("agent", "coordinator core mariadb participant postgres unanimo"),
     // An independent judge of the others.
-    ("conform", ""),
+    ("conform", "proto"),
     ("http", "core messages sql trace"),
     // The crate that a service names. All but `core` are behind features, and only its `test` has the
     // coordinator.

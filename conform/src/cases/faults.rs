@@ -3,6 +3,7 @@
 use nix::sys::signal::Signal::{SIGKILL, SIGTERM};
 
 use crate::rig::{Rig, Role};
+use crate::runner::Subject;
 use crate::transaction::Decision::{Abort, Commit};
 use crate::transaction::Transaction;
 use crate::{PATIENCE, Result, poll, random_id};

@@ -6,28 +6,12 @@ mod joining;
 mod nested;
 mod traps;
 
-use std::pin::Pin;
-
 use self::traps::Verdict::{Abort, AbortWithReport, Commit, Either};
-use crate::Result;
 use crate::rig::Rig;
-
-type Run<'a> = Pin<Box<dyn Future<Output = Result> + 'a>>;
-
-pub(crate) struct Case {
-    pub(crate) name: &'static str,
-    pub(crate) rule: &'static str,
-    pub(crate) run: fn(&mut Rig) -> Run<'_>,
-}
-
-macro_rules! case {
-    ($name:literal, $check:ident $(:: $rest:ident)* $(($($argument:expr),*))?, $rule:literal) => {
-        Case { name: $name, rule: $rule, run: |rig| Box::pin($check$(::$rest)*(rig $($(, $argument)*)?)) }
-    };
-}
+use crate::runner::{Case, case};
 
 #[rustfmt::skip]
-pub(crate) const CASES: &[Case] = &[
+pub(crate) const CASES: &[Case<Rig>] = &[
     case!("local", joining::local, "Without a context a block commits locally, or rolls back after an exception."),
     case!("commit", joining::commit, "A block is prepared under the ticket in its reply, and is visible only after the commit."),
     case!("abort", joining::abort, "An abort undoes a block, and releases its locks before the deadline."),
@@ -78,11 +62,6 @@ pub(crate) const CASES: &[Case] = &[
     case!("no-agent", faults::no_agent, "Without a living agent a join fails, and names `unanimo agent`."),
     case!("agent-killed", faults::agent_killed, "A ticket commits although an agent has been killed."),
     case!("service-killed", faults::service_killed, "Tickets commit and abort although the service has been killed after its reply."),
-];
 
-/// Ends every run, and needs no process.
-pub(crate) const NOTHING_LEFT: Case = case!(
-    "nothing-left",
-    faults::nothing_left,
-    "No ticket is left prepared."
-);
+    Case { is_audit: true, ..case!("nothing-left", faults::nothing_left, "No ticket is left prepared.") },
+];

@@ -6,7 +6,7 @@ use mysql_async::{Opts, OptsBuilder};
 use tokio::sync::Mutex;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
-use super::CLUSTER;
+use crate::process::CLUSTER;
 use crate::{PATIENCE, Result, describe};
 
 /// Installs a trigger that notes each update outside of a joined transaction, even one that finds no row.

@@ -13,9 +13,9 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use super::ANY_PORT;
 use crate::Result;
 use crate::headers::{BRANCH, CALL, CONTEXT, Context, PATH};
+use crate::process::ANY_PORT;
 
 /// How the downstream service answers a call.
 #[derive(Clone, Copy)]

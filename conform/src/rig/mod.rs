@@ -5,9 +5,8 @@
 
 mod database;
 mod downstream;
-mod process;
 
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,13 +16,11 @@ use tokio::net::TcpSocket;
 
 pub(crate) use self::database::Database;
 pub(crate) use self::downstream::{Answer, Downstream};
-use self::process::Process;
+use crate::process::{
+    ANY_PORT, Process, command, free_address, node_command, reserve_port, says_ready, sibling,
+};
+use crate::runner::Subject;
 use crate::{PATIENCE, Result, http, poll, random_id};
-
-/// The folder of the node's data, within that of the run.
-pub(crate) const NODE_DATA: &str = "data";
-const CLUSTER: &str = "dev";
-const ANY_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
 
 /// A process of the run.
 #[derive(Clone, Copy)]
@@ -75,14 +72,6 @@ impl Rig {
         self.service
     }
 
-    /// Starts each process that does not run, and waits until it is ready.
-    pub(crate) async fn start_missing(&mut self) -> Result {
-        self.start(&[Role::Node]).await?;
-        self.start(&[Role::FirstAgent, Role::SecondAgent, Role::OtherAgent])
-            .await?;
-        self.start(&[Role::Service]).await
-    }
-
     async fn start(&mut self, roles: &[Role]) -> Result {
         let mut started = Vec::new();
         for &role in roles {
@@ -99,8 +88,7 @@ impl Rig {
                     ensure!(reply.status == 200, "/health answers {reply}");
                     Ok(())
                 }),
-                _ if output.contains("is ready") => Ok(()),
-                _ => Err("it has not said that it is ready".into()),
+                _ => says_ready(output),
             };
             process.wait_until(is_ready).await?;
             self.processes[role as usize] = Some(process);
@@ -110,19 +98,13 @@ impl Rig {
 
     fn spawn(&mut self, role: Role) -> Result<Process> {
         let (name, command) = match role {
-            Role::Node => {
-                let mut command = self.command(&sibling("unanimo"));
-                command
-                    .args(["dev", "--listen", &self.node.to_string(), "--data"])
-                    .arg(self.folder.join(NODE_DATA));
-                ("node", command)
-            }
+            Role::Node => ("node", node_command(self.node, &self.folder)),
             Role::FirstAgent => ("agent-1", self.agent_command(&self.participant)?),
             Role::SecondAgent => ("agent-2", self.agent_command(&self.participant)?),
             Role::OtherAgent => ("agent-3", self.agent_command(&self.other_participant)?),
             Role::Service => {
                 self.service = free_address()?;
-                let mut command = self.command(Path::new(&self.command[0]));
+                let mut command = command(&self.command[0], self.node);
                 command
                     .args(&self.command[1..])
                     .env(
@@ -139,24 +121,10 @@ impl Rig {
     }
 
     fn agent_command(&self, participant: &str) -> Result<Command> {
-        let mut command = self.command(&sibling("unanimo-agent"));
+        let mut command = command(sibling("unanimo-agent"), self.node);
         command.args(["--participant", participant, "--database", self.database.url()]);
         command.args(["--listen", &free_address()?.to_string()]);
         Ok(command)
-    }
-
-    /// The user's settings may name a real cluster, so none of them is passed on.
-    fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new(program);
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"UNANIMO_"))
-        {
-            command.env_remove(name);
-        }
-        command
-            .env("UNANIMO_CLUSTER", CLUSTER)
-            .env("UNANIMO_COORDINATORS", self.node.to_string());
-        command
     }
 
     pub(crate) async fn stop(&mut self, role: Role, signal: Signal) -> Result {
@@ -166,24 +134,6 @@ impl Rig {
         }
     }
 
-    /// Kills all processes, and rolls back what they have left prepared.
-    pub(crate) async fn shut_down(mut self) -> Result {
-        for process in std::mem::take(&mut self.processes).into_iter().flatten() {
-            process.stop(Signal::SIGKILL).await?;
-        }
-        // MariaDB lets go of a ticket only once it has noticed that its connection has closed.
-        poll(PATIENCE, async || {
-            self.discard_tickets().await?;
-            ensure!(
-                self.stuck.is_empty(),
-                "these tickets are still prepared: {:?}",
-                self.stuck
-            );
-            Ok(())
-        })
-        .await
-    }
-
     /// Returns an element of `calls` that leads back to the test service.
     pub(crate) fn work_call(&self, how: &str, id: &str) -> Value {
         json!({"url": format!("http://{}/work", self.service), "body": crate::transaction::work(how, id)})
@@ -191,16 +141,6 @@ impl Rig {
 
     pub(crate) async fn tickets(&self) -> Result<Vec<String>> {
         self.database.tickets(&self.participant).await
-    }
-
-    /// Rolls back the tickets of a failed case, whose transaction may never be decided.
-    pub(crate) async fn discard_tickets(&mut self) -> Result {
-        for ticket in self.tickets().await? {
-            // An agent may have been faster. The next query shows what remains.
-            let _ = self.database.roll_back(&self.participant, &ticket).await;
-        }
-        self.stuck = self.tickets().await?;
-        Ok(())
     }
 
     /// Waits until every ticket is committed or rolled back.
@@ -242,21 +182,39 @@ impl Rig {
     }
 }
 
-/// Returns the program beside this one, or else its bare name, for a search in PATH.
-fn sibling(name: &str) -> PathBuf {
-    let beside = std::env::current_exe().map(|kit| kit.with_file_name(name));
-    beside
-        .ok()
-        .filter(|path| path.is_file())
-        .unwrap_or_else(|| name.into())
-}
+impl Subject for Rig {
+    async fn start_missing(&mut self) -> Result {
+        self.start(&[Role::Node]).await?;
+        self.start(&[Role::FirstAgent, Role::SecondAgent, Role::OtherAgent])
+            .await?;
+        self.start(&[Role::Service]).await
+    }
 
-fn reserve_port() -> Result<TcpSocket> {
-    let socket = TcpSocket::new_v4()?;
-    socket.bind(ANY_PORT)?;
-    Ok(socket)
-}
+    /// Rolls back the tickets of a failed case, whose transaction may never be decided.
+    async fn discard_work(&mut self) -> Result {
+        for ticket in self.tickets().await? {
+            // An agent may have been faster. The next query shows what remains.
+            let _ = self.database.roll_back(&self.participant, &ticket).await;
+        }
+        self.stuck = self.tickets().await?;
+        Ok(())
+    }
 
-fn free_address() -> Result<SocketAddr> {
-    Ok(reserve_port()?.local_addr()?)
+    /// Kills all processes, and rolls back what they have left prepared.
+    async fn shut_down(mut self) -> Result {
+        for process in std::mem::take(&mut self.processes).into_iter().flatten() {
+            process.stop(Signal::SIGKILL).await?;
+        }
+        // MariaDB lets go of a ticket only once it has noticed that its connection has closed.
+        poll(PATIENCE, async || {
+            self.discard_work().await?;
+            ensure!(
+                self.stuck.is_empty(),
+                "these tickets are still prepared: {:?}",
+                self.stuck
+            );
+            Ok(())
+        })
+        .await
+    }
 }

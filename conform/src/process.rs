@@ -1,19 +1,27 @@
-//! A child process in a group of its own, which ends with this value.
+//! The processes of a run, each in a group of its own, and their ports.
 
+use std::ffi::OsStr;
 use std::fs::File;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use tokio::net::TcpSocket;
 use tokio::process::Child;
 
 use crate::{PATIENCE, Result, poll};
 
+pub(crate) const CLUSTER: &str = "dev";
+pub(crate) const ANY_PORT: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 0));
+/// The folder of the processes' data, within that of the run.
+pub(crate) const DATA: &str = "data";
 /// A start may take long: a JVM, or a migration.
 const START: Duration = Duration::from_secs(180);
 
+/// A running process. Dropping it kills its group.
 pub(crate) struct Process {
     name: String,
     child: Child,
@@ -24,7 +32,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(super) fn spawn(name: &str, command: Command, folder: &Path) -> Result<Self> {
+    pub(crate) fn spawn(name: &str, command: Command, folder: &Path) -> Result<Self> {
         let log = folder.join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log)?;
         let log_start = file.metadata()?.len().try_into()?;
@@ -48,12 +56,12 @@ impl Process {
         })
     }
 
-    pub(super) fn is_running(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
     }
 
     /// Waits until the check passes, which gets the output so far. Fails at once if the process exits.
-    pub(super) async fn wait_until(&mut self, check: impl AsyncFn(&str) -> Result) -> Result {
+    pub(crate) async fn wait_until(&mut self, check: impl AsyncFn(&str) -> Result) -> Result {
         let start = poll(START, async || match self.child.try_wait()? {
             Some(status) => Ok(Err(format!("it has ended with {status}").into())),
             None => check(&self.output()).await.map(Ok),
@@ -85,4 +93,50 @@ impl Drop for Process {
     fn drop(&mut self) {
         let _ = killpg(self.group, Signal::SIGKILL);
     }
+}
+
+/// Returns a command whose cluster is at this address. The user's settings may name a real one, so none of them is passed on.
+pub(crate) fn command(program: impl AsRef<OsStr>, coordinator: SocketAddr) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"UNANIMO_"))
+    {
+        command.env_remove(name);
+    }
+    command
+        .env("UNANIMO_CLUSTER", CLUSTER)
+        .env("UNANIMO_COORDINATORS", coordinator.to_string());
+    command
+}
+
+pub(crate) fn node_command(address: SocketAddr, folder: &Path) -> Command {
+    let mut command = command(sibling("unanimo"), address);
+    command
+        .args(["dev", "--listen", &address.to_string(), "--data"])
+        .arg(folder.join(DATA).join("node"));
+    command
+}
+
+/// Checks the output of a node or an agent.
+pub(crate) fn says_ready(output: &str) -> Result {
+    ensure!(output.contains("is ready"), "it has not said that it is ready");
+    Ok(())
+}
+
+/// Returns the program beside this one, or else its bare name, for a search in PATH.
+pub(crate) fn sibling(name: &str) -> PathBuf {
+    let beside = std::env::current_exe().map(|kit| kit.with_file_name(name));
+    beside
+        .ok()
+        .filter(|path| path.is_file())
+        .unwrap_or_else(|| name.into())
+}
+
+pub(crate) fn reserve_port() -> Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind(ANY_PORT)?;
+    Ok(socket)
+}
+
+pub(crate) fn free_address() -> Result<SocketAddr> {
+    Ok(reserve_port()?.local_addr()?)
 }
