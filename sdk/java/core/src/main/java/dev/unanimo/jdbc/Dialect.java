@@ -4,6 +4,7 @@ import dev.unanimo.context.Context;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
+import java.util.Optional;
 
 /** The statements of one kind of database. */
 sealed interface Dialect permits Postgres, MySql {
@@ -34,7 +35,8 @@ sealed interface Dialect permits Postgres, MySql {
 
     Branch branch(Connection connection, Context context, String participant);
 
-    String beginReadOnly(boolean autoCommit);
+    /** Returns the statement that restores the session afterwards, if one is needed. */
+    Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException;
 
     String send();
 

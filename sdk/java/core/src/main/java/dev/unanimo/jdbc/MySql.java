@@ -5,6 +5,7 @@ import java.security.SecureRandom;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.HexFormat;
+import java.util.Optional;
 import java.util.Set;
 
 /**
@@ -74,8 +75,14 @@ record MySql(boolean detaches) implements Dialect {
     }
 
     @Override
-    public String beginReadOnly(boolean autoCommit) {
-        return "start transaction read only";
+    public Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
+        Dialect.execute(connection, "start transaction read only");
+        if (connection.isReadOnly()) {
+            return Optional.empty();
+        }
+        // DDL first commits the running transaction, so only a read-only session stops it.
+        Dialect.execute(connection, "set session transaction read only");
+        return Optional.of("set session transaction read write");
     }
 
     @Override

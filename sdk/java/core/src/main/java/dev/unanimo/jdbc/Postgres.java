@@ -3,6 +3,7 @@ package dev.unanimo.jdbc;
 import dev.unanimo.context.Context;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Optional;
 import java.util.Set;
 
 /** PostgreSQL, where a ticket names a prepared transaction. */
@@ -46,8 +47,9 @@ record Postgres() implements Dialect {
     }
 
     @Override
-    public String beginReadOnly(boolean autoCommit) {
-        return autoCommit ? "begin read only" : "set transaction read only";
+    public Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
+        Dialect.execute(connection, autoCommit ? "begin read only" : "set transaction read only");
+        return Optional.empty();
     }
 
     @Override

@@ -5,6 +5,7 @@ import dev.unanimo.context.Failure.Cause;
 import dev.unanimo.context.Scope;
 import java.sql.SQLException;
 import java.util.Optional;
+import java.util.Set;
 import java.util.regex.Pattern;
 
 /**
@@ -22,8 +23,10 @@ final class SqlTransaction {
         ENDED,
         /** The transaction began outside of any scope. */
         LOCAL,
-        /** The server refuses writes. */
-        READ_ONLY,
+    }
+
+    /** The server refuses writes. */
+    private record ReadOnly(Optional<String> restoreSession) implements State {
     }
 
     private record Joined(Scope scope, Dialect.Branch branch) implements State {
@@ -33,7 +36,8 @@ final class SqlTransaction {
             "(?is)(?>\\s+|/\\*.*?\\*/|--[^\\n]*)*+"
                     + "(begin\\b(?!\\s+not\\s+atomic)|(commit|end|abort|xa|(start|prepare)\\s+transaction)\\b"
                     + "|rollback\\b(?!(\\s+work|\\s+transaction)?\\s+to\\b))");
-    private static final String WRITE_IN_READ_ONLY = "25006";
+    /** The state of the servers, and that of Connector/J, which refuses a write in a read-only session by itself. */
+    private static final Set<String> WRITE_IN_READ_ONLY = Set.of("25006", "S1009");
     /** MySQL and MariaDB refuse to end an XA branch in any other way, and the branch carries on. */
     private static final String REFUSED_IN_XA = "XAE07";
 
@@ -59,7 +63,7 @@ final class SqlTransaction {
             prepare(joined);
         } else if (next != autoCommit) {
             endReadOnlyStatement("commit");
-            state = Unjoined.IDLE;
+            leave(Unjoined.IDLE);
         } else if (state == Unjoined.ENDED) {
             state = Unjoined.IDLE;
         }
@@ -89,7 +93,7 @@ final class SqlTransaction {
 
     void beforeStatement() throws SQLException {
         endReadOnlyStatement("commit");
-        if (state instanceof Joined || state == Unjoined.READ_ONLY) {
+        if (state instanceof Joined || state instanceof ReadOnly) {
             return;
         }
         var scope = scope();
@@ -100,8 +104,7 @@ final class SqlTransaction {
         } else if (state == Unjoined.IDLE && !autoCommit && !readOnly) {
             join(scope.get());
         } else {
-            Dialect.execute(lease.get(), dialect().beginReadOnly(autoCommit));
-            state = Unjoined.READ_ONLY;
+            state = new ReadOnly(dialect().beginReadOnly(lease.get(), autoCommit));
         }
     }
 
@@ -112,7 +115,7 @@ final class SqlTransaction {
             return error;
         }
         try {
-            boolean refusedWrite = state == Unjoined.READ_ONLY && WRITE_IN_READ_ONLY.equals(error.getSQLState());
+            boolean refusedWrite = state instanceof ReadOnly && WRITE_IN_READ_ONLY.contains(String.valueOf(error.getSQLState()));
             if (refusedWrite) {
                 error = (SQLException) forbid(scope.get(), "a write outside of the joined transaction was refused: make it in "
                         + "a @Transactional method, or between setAutoCommit(false) and commit()").initCause(error);
@@ -158,9 +161,10 @@ final class SqlTransaction {
     void beforeClose() {
         if (state instanceof Joined joined) {
             abandon(joined, Failure.unspecified("a joined connection was closed without commit()"));
-        } else if (state == Unjoined.READ_ONLY) {
+        } else if (state instanceof ReadOnly) {
             try {
                 Dialect.execute(lease.get(), "rollback");
+                leave(Unjoined.IDLE);
             } catch (SQLException _) {
                 lease.discard();
             }
@@ -177,18 +181,25 @@ final class SqlTransaction {
         return Dialect.of(lease.get());
     }
 
-    private void ended() {
+    private void ended() throws SQLException {
         if (!autoCommit) {
-            state = scope().isPresent() ? Unjoined.ENDED : Unjoined.IDLE;
+            leave(scope().isPresent() ? Unjoined.ENDED : Unjoined.IDLE);
         }
     }
 
     /** In autocommit, each statement has its own read-only transaction, which stays open while its rows are read. */
     private void endReadOnlyStatement(String sql) throws SQLException {
-        if (state == Unjoined.READ_ONLY && autoCommit) {
+        if (state instanceof ReadOnly && autoCommit) {
             Dialect.execute(lease.get(), sql);
-            state = Unjoined.IDLE;
+            leave(Unjoined.IDLE);
         }
+    }
+
+    private void leave(Unjoined next) throws SQLException {
+        if (state instanceof ReadOnly(var restoreSession) && restoreSession.isPresent()) {
+            Dialect.execute(lease.get(), restoreSession.get());
+        }
+        state = next;
     }
 
     private void join(Scope scope) throws SQLException {
