@@ -13,11 +13,12 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tower::{Layer as _, ServiceExt as _, service_fn};
-use unanimo::TestCluster;
+use unanimo::{Enlistment, JoinLayer, Participant, TestCluster};
 use unanimo_core::ticket::{Claim, Ticket};
 use unanimo_core::{AbortReason, Cause, Decision, Timestamp, TransactionId};
 use unanimo_harness::{PostgresServer, wait_until, within_patience};
 use unanimo_postgres::tokio_postgres::{self, Client, NoTls};
+use unanimo_postgres::{Postgres, Sql};
 use unanimo_proto::Context;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,7 +42,7 @@ async fn connect(url: &str) -> Client {
 impl World {
     async fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let settings = [("max_prepared_transactions", "16")];
+        let settings = [("max_prepared_transactions", "64"), ("max_connections", "200")];
         let server = PostgresServer::start(&folder.path().join("server"), &settings).unwrap();
         let (url, cluster) = (server.url("postgres"), TestCluster::start().await.unwrap());
         let admin = connect(&url).await;
@@ -145,7 +146,7 @@ fn assert_work_lost(decision: &Decision) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rust_initiator_commits_the_ticket_that_it_has_seen_and_no_other() {
+async fn a_joined_branch_commits_with_the_ticket_that_the_initiator_has_seen_and_no_other() {
     let world = Arc::new(World::start().await);
     let service = |world: Arc<World>, request: Request<()>| async move {
         let context = request.headers()["unanimo-context"].to_str().unwrap();
@@ -170,8 +171,29 @@ async fn a_rust_initiator_commits_the_ticket_that_it_has_seen_and_no_other() {
         .oneshot(Request::new(()))
         .await
         .unwrap();
+    let options = world.cluster.participant("ledger", "127.0.0.1:0").unwrap();
+    let postgres = Postgres::connect(world.server.url("postgres"), &options)
+        .await
+        .unwrap();
+    let ledger = Participant::spawn(options, postgres.clone()).await.unwrap();
+    let join = move |request: Request<()>| {
+        let postgres = postgres.clone();
+        async move {
+            let call = request.extensions().get::<Enlistment>().unwrap();
+            let sell = async |sql: &mut Sql| Ok(sql.execute(SELL, &[]).await?);
+            postgres.join(call, sell).await.unwrap();
+            Ok::<_, Infallible>(Response::new(String::new()))
+        }
+    };
+    let join = JoinLayer::new(ledger.participant()).layer(service_fn(join));
+    transaction
+        .layer()
+        .layer(join)
+        .oneshot(Request::new(()))
+        .await
+        .unwrap();
     assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
-    assert_eq!(world.sales().await, 1);
+    assert_eq!(world.sales().await, 2);
     let leftovers =
         "(select 1 from unanimo_claims where not is_void union all select 1 from unanimo_ticket_marks) rows";
     wait_until("the end of claims and marks", async || {

@@ -219,9 +219,12 @@ pub(super) fn handle_interrupted_resolution(
 }
 
 /// Whether this Prepare is for the joined work, and not for another request under the same id. Such a Prepare
-/// has no operation, and its request hash is the hash of its member list (R12).
+/// has no operation. It has a receipt, or its request hash is that of its member list (R12).
 pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
-    request.operation.is_none() && request.request_hash == RequestHash::of_members(&request.members)
+    // If other members get operations, the hash covers those, too, and cannot be checked here.
+    let is_interactive =
+        request.receipt.is_some() || request.request_hash == RequestHash::of_members(&request.members);
+    request.operation.is_none() && is_interactive
 }
 
 /// Handles a Prepare that arrives while an operation is running.
