@@ -2,10 +2,10 @@ import psycopg
 
 import unanimo
 
-stock = psycopg.connect("postgres://postgres@localhost/stock", autocommit=True)
-billing = psycopg.connect("postgres://postgres@localhost/billing", autocommit=True)
-stock.execute("create table if not exists shipments (id int primary key, item text)")
-billing.execute("create table if not exists invoices (id int primary key, cents int)")
+stock = psycopg.connect("postgres://postgres@127.0.0.1/stock", autocommit=True)
+billing = psycopg.connect("postgres://postgres@127.0.0.1/billing", autocommit=True)
+stock.execute("create table if not exists shipments (id int, item text)")
+billing.execute("create table if not exists invoices (id int, cents int)")
 
 
 def order(transaction: unanimo.Transaction) -> str:

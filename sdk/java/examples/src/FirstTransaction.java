@@ -5,8 +5,8 @@ import org.postgresql.ds.PGSimpleDataSource;
 void main(String[] urls) throws Exception {
     try (var unanimo = new Unanimo()) {
         var committed = unanimo.transaction().key("order-1").run(_ -> {
-            write(urls[0], "stock", "update items set number = number - 1 where name = 'lamp'");
-            write(urls[1], "billing", "insert into invoices values ('order-1', 600)");
+            write(urls[0], "stock", "create table if not exists shipments (item text); insert into shipments values ('lamp')");
+            write(urls[1], "billing", "create table if not exists invoices (cents int); insert into invoices values (1900)");
         });
         IO.println("committed " + committed.transaction());
     }
