@@ -464,6 +464,35 @@ impl CallReports {
         is_ours && report.state != BranchState::Untouched && !self.work.contains(report)
     }
 
+    /// Notes the reply of a handler, which may be that of an SDK to which the handler has passed the context by
+    /// other means. The initiator would commit without its tickets, or despite its failure.
+    pub fn note_forwarded(&mut self, headers: &HeaderMap) {
+        for report in split_reports(report_values(headers)) {
+            let call = match (
+                TicketReport::from_wire(report),
+                CallSummary::from_wire(report, |_| None),
+            ) {
+                (Ok(ticket), _)
+                    if ticket.ticket.transaction() == self.transaction && !self.tickets.contains(&ticket) =>
+                {
+                    self.tickets.push(ticket.clone());
+                    ticket.call
+                }
+                (_, Ok(summary))
+                    if summary.transaction == self.transaction
+                        && matches!(summary.finding, Finding::Doom(..)) =>
+                {
+                    summary.call
+                }
+                _ => continue,
+            };
+            let reason = Reason::failed(
+                "a handler has passed the context on by itself: make the call through its enlistment",
+            );
+            self.note_doom(Doom::InCall { call, reason });
+        }
+    }
+
     /// Whether a caller has to see the reply of a handler with these calls and `own` branches.
     pub fn has_effect(&self, own: &[BranchReport]) -> bool {
         let mut reports = own.iter().chain(&self.work);

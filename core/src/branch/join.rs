@@ -13,7 +13,7 @@ use super::{
 };
 use crate::mutants::{self, Mutant};
 use crate::reason::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE, UNFINISHED};
-use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, RequestHash, Timestamp, TransactionId, Vote};
+use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, Timestamp, TransactionId, Vote};
 
 const MIXED: &str = "only some calls of the transaction had the header unanimo-call: a proxy drops it, or the \
                      context was copied into another client";
@@ -219,12 +219,9 @@ pub(super) fn handle_interrupted_resolution(
 }
 
 /// Whether this Prepare is for the joined work, and not for another request under the same id. Such a Prepare
-/// has no operation. It has a receipt, or its request hash is that of its member list (R12).
+/// has no operation, and its request hash is that of an interactive transaction of its members (R12).
 pub(super) fn is_for_joined_work(request: &PrepareRequest) -> bool {
-    // If other members get operations, the hash covers those, too, and cannot be checked here.
-    let is_interactive =
-        request.receipt.is_some() || request.request_hash == RequestHash::of_members(&request.members);
-    request.operation.is_none() && is_interactive
+    request.operation.is_none() && request.request_hash.is_of_members(&request.members)
 }
 
 /// Handles a Prepare that arrives while an operation is running.

@@ -115,6 +115,11 @@ impl<'a> CommitRequest<'a> {
         }
     }
 
+    /// Whether this is a retry that knows only the members of the recorded request.
+    fn is_retry_of(&self, recorded: RequestHash) -> bool {
+        matches!(self.work, CommitWork::Interactive(members, _, operations) if operations.is_empty() && recorded.is_of_members(members))
+    }
+
     fn check(&self, limits: Limits) -> Result<(), RequestError> {
         match self.work {
             CommitWork::OneShot(request) => request.check(limits),
@@ -152,6 +157,11 @@ pub fn commit<N: Node>(
     // never to get one.
     let horizon = node.table().horizon()?;
     if let Some(record) = decision_record(node.table(), transaction)? {
+        let asked = if request.is_retry_of(record.request_hash) {
+            record.request_hash
+        } else {
+            asked
+        };
         return Ok(CommitStep::Answer(recorded_answer(transaction, record, asked)?));
     }
     if !node.is_active(transaction) {

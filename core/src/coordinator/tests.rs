@@ -127,6 +127,31 @@ fn a_commit_is_answered_from_the_table_or_runs_once_its_members_are_known() {
 }
 
 #[test]
+fn a_retry_without_the_operations_gets_the_outcome_and_one_with_others_does_not() {
+    let (first, other, receipts) = (request("a"), request("b"), crate::Receipts::new());
+    let (members, transaction) = (first.members(), id(0));
+    let mixed = CommitRequest::mixed(transaction, members, &receipts, first.branches());
+    let mut node = TestNode::with_members(members);
+    node.decide(transaction, mixed.request_hash, Decision::Commit);
+    let answer = |request| commit(&node, &request, Freshness::Applied);
+    let committed = Ok(CommitStep::Answer(Decision::Commit));
+    assert_eq!(
+        answer(CommitRequest::interactive(transaction, members, &receipts)),
+        committed
+    );
+    assert!(
+        answer(CommitRequest::mixed(
+            transaction,
+            members,
+            &receipts,
+            other.branches()
+        ))
+        .is_err()
+    );
+    assert!(answer(CommitRequest::one_shot(transaction, &first)).is_err());
+}
+
+#[test]
 fn only_a_participant_whose_data_is_lost_may_not_inquire() {
     let mut node = TestNode::with_members(request("x").members());
     node.table.apply(&Command::Register {

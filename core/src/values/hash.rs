@@ -7,6 +7,8 @@ use sha2::{Digest, Sha256};
 use crate::Members;
 use crate::{Operation, Operations, ParticipantId};
 
+const HALF: usize = 16;
+
 /// SHA-256 over a request's members and their operations.
 ///
 /// Every `Prepare`, Prepared record and decision record carries it, so a new leader cannot confuse two
@@ -40,14 +42,19 @@ impl RequestHash {
     }
 
     /// Hash of an interactive transaction in which some members get an operation, such as a claim of tickets.
+    /// Its first half is that of the members, so a reader that lacks the operations can still recognise it.
     pub fn of_members_with(members: &Members, operations: &Operations) -> Self {
         if operations.is_empty() {
             return Self::of_members(members);
         }
-        let mut hasher = Sha256::new_with_prefix(b"unanimo mixed v1");
-        hasher.update(Self::of_members(members).0);
-        hasher.update(Self::of_branches(operations).0);
-        Self(hasher.finalize().into())
+        let mut hash = Self::of_members(members);
+        hash.0[HALF..].copy_from_slice(&Self::of_branches(operations).0[HALF..]);
+        hash
+    }
+
+    /// Whether this is the hash of an interactive transaction of these members, with or without operations.
+    pub fn is_of_members(&self, members: &Members) -> bool {
+        self.0[..HALF] == Self::of_members(members).0[..HALF]
     }
 
     /// A hash from the wire or the disk.

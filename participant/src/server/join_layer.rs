@@ -177,6 +177,7 @@ fn with_reports<R: Default + 'static>(
     // initiator would commit without that participant.
     let forwarded = BranchReport::all_in(reply.headers()).flatten();
     own.extend(forwarded.filter(|report| nested.lacks(report)));
+    nested.note_forwarded(reply.headers());
     // Most clients follow a redirect, and show their caller only the reports in the last reply.
     if is_followed(reply.status()) && nested.has_effect(&own) {
         let reason = Reason::failed("a handler that has joined work must not reply with a redirect");

@@ -87,3 +87,13 @@ fn a_service_may_refuse_with_a_value_before_it_joins() {
         (Cause::Refused, &b"7"[..])
     );
 }
+
+#[test]
+fn a_forwarded_reply_with_an_unknown_ticket_dooms_the_transaction() {
+    for (serial, is_doomed) in [(1, false), (2, true)] {
+        let mut handler = fold(200, &[ticket(1, "3")]);
+        let forwarded = (BRANCH_KEY.parse().unwrap(), ticket(serial, "3").parse().unwrap());
+        handler.note_forwarded(&HeaderMap::from_iter([forwarded]));
+        assert_eq!(handler.doom().is_some(), is_doomed);
+    }
+}

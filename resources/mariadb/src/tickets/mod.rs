@@ -188,6 +188,11 @@ impl TicketStore for MariaDbTickets {
     }
 
     async fn void(&self, ticket: &Ticket) -> Result<Option<TicketRow>, ResourceError> {
+        // The server lists the branches of all its databases, and another one may have a participant of the same
+        // names, with claims of its own. Only the ticket's database has its mark.
+        if !self.is_alive(ticket).await? {
+            return Ok(None);
+        }
         // No process holds a liveness lock on a restarted server, or on a copy of the data.
         let is_confirmed = match self.database.journal().confirmed() {
             Some(liveness) => format!("is_used_lock('{}') is not null", liveness.name),
