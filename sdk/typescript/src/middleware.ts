@@ -9,6 +9,7 @@ import * as wire from "./wire.ts";
 type Next = (error?: unknown) => void;
 
 const TAKEN = [wire.CONTEXT, wire.CALL, wire.PATH];
+const REDIRECTS = [301, 302, 303, 307, 308];
 const scopes = new WeakMap<IncomingMessage, Scope>();
 
 /** Runs the later handlers within the request's transaction, if it has one, and reports their work in the reply. */
@@ -80,6 +81,12 @@ function omitPairs<T>(flat: T[], names: string[]): T[] {
 function reportOnReply(response: ServerResponse, scope: Scope, number: string): void {
   const writeHead = response.writeHead.bind(response) as (...args: unknown[]) => ServerResponse;
   response.writeHead = (...args: unknown[]) => {
+    // A client that follows a redirect discards its reports, and would commit without this call's work.
+    if (scope.steps.length > 0 && REDIRECTS.includes(Number(args[0]))) {
+      const text = "a handler that has joined or made a call cannot redirect: reply with another status";
+      scope.fail({ cause: "failed", text });
+      args.splice(0, typeof args[1] === "string" ? 2 : 1, 500, "Internal Server Error");
+    }
     if (!response.headersSent) response.setHeader(wire.BRANCH, closeAndReport(scope, number).join(","));
     return writeHead(...args.map(omitBranch));
   };

@@ -196,6 +196,8 @@ class Xa implements Dialect {
         return "busy";
       case 1792:
         return "read only";
+      case 1399:
+        return "ending";
       case 1305:
         return "no routines";
       default:

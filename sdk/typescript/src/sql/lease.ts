@@ -29,7 +29,7 @@ export interface Dialect {
   giveUp(): Promise<void>;
   /** Closes the connection, whose state is unknown. */
   discard(): void;
-  diagnose(error: unknown): "busy" | "read only" | "no routines" | "not preparable" | undefined;
+  diagnose(error: unknown): "busy" | "read only" | "ending" | "no routines" | "not preparable" | undefined;
   /** What the driver would return for a statement that the lease has replaced. */
   emptyResult(command: string): unknown;
 }
@@ -251,6 +251,11 @@ export class Lease implements OpenBranch {
       const diagnosis = this.#dialect.diagnose(cause);
       if (diagnosis === "read only" && this.#state !== "joined") {
         const text = `a write to ${participant} outside of a joined transaction was refused: put it into a transaction`;
+        throw this.error(text, { cause });
+      }
+      if (diagnosis === "ending" && this.#state === "joined") {
+        // The server carries on, so it would prepare what the application believes to have ended.
+        const text = `a statement would have ended the joined transaction of ${participant}: run no DDL in it, and no procedure that commits or rolls back`;
         throw this.error(text, { cause });
       }
       if (diagnosis === "busy") this.#scope.fail({ cause: "busy", participant, text: describe(cause) });

@@ -1,0 +1,52 @@
+/** What dooms a transaction although the handler carries on. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { test } from "node:test";
+import mysql from "mysql2/promise";
+import { middleware } from "../src/middleware.ts";
+import { createPool } from "../src/mysql2.ts";
+import { readOnly, Scope } from "../src/scope.ts";
+import { parseContext } from "../src/wire.ts";
+
+const CONTEXT = "1;shop;019aa5e2-3c00-7000-8000-000000000007;1763712005000;4870;3030720049b4b79f";
+
+test("a handler that has a ticket cannot redirect", async () => {
+  const serve = middleware({ cluster: "shop" });
+  await using server = createServer((request, response) =>
+    serve(request, response, () => {
+      if (request.method === "POST") Scope.current()?.addTicket("stock", "ticket");
+      else readOnly();
+      response.writeHead(Number(request.url?.slice(1)), { location: "/200" }).end();
+    }),
+  );
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = server.address() as AddressInfo;
+  async function call(method: string, status: number) {
+    const headers = { "unanimo-context": CONTEXT, "unanimo-call": "3" };
+    const reply = await fetch(`http://127.0.0.1:${port}/${status}`, { method, headers, redirect: "manual" });
+    await reply.text();
+    return [reply.status, reply.headers.get("unanimo-branch")?.includes(";;failed;refused;3;")];
+  }
+  for (const status of [301, 302, 303, 307, 308]) {
+    assert.deepEqual(await call("POST", status), [500, true]);
+    assert.deepEqual(await call("GET", status), [status, false]);
+  }
+  assert.deepEqual(await call("POST", 201), [201, false]);
+});
+
+test("an ignored attempt to end an XA branch is a failure", async (t) => {
+  const connection = {
+    async query(text: string) {
+      if (text === "call undo()") throw Object.assign(new Error("XAER_RMFAIL"), { errno: 1399 });
+    },
+    release() {},
+  };
+  t.mock.method(mysql, "createPool", () => ({ getConnection: async () => connection }));
+  const pool = createPool({ participant: "stock" });
+  const scope = new Scope(parseContext(CONTEXT) ?? assert.fail("the context is damaged"));
+  await scope.run(() => pool.transaction((joined) => assert.rejects(joined.query("call undo()"))));
+  assert.deepEqual([scope.failure?.cause, scope.failure?.participant], ["failed", "stock"]);
+});
