@@ -144,3 +144,34 @@ func TestTheReplyOfAPanicHasAReport(t *testing.T) {
 		t.Errorf("got %d with %q and the error %v", response.StatusCode, report, err)
 	}
 }
+
+func TestAHandlerThatHasMadeACallCannotRedirect(t *testing.T) {
+	callee := httptest.NewServer(http.NotFoundHandler())
+	defer callee.Close()
+	client := connect(t, hangUp)
+	for _, test := range []struct {
+		calls        bool
+		status, want int
+	}{{true, 301, 500}, {true, 302, 500}, {true, 303, 500}, {true, 307, 500}, {true, 308, 500}, {true, 304, 304}, {false, 307, 307}} {
+		request := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
+		request.Header.Set("unanimo-context", exampleContext)
+		request.Header.Set("unanimo-call", "3")
+		reply := httptest.NewRecorder()
+		client.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			unanimo.ReadOnly(r.Context())
+			if test.calls {
+				call, _ := http.NewRequestWithContext(r.Context(), http.MethodGet, callee.URL, nil)
+				response, err := unanimo.Transport{}.RoundTrip(call)
+				if err != nil {
+					t.Fatal(err)
+				}
+				response.Body.Close()
+			}
+			http.Redirect(w, r, "/next", test.status)
+		})).ServeHTTP(reply, request)
+		reports := reply.Header().Get("unanimo-branch")
+		if reply.Code != test.want || strings.Contains(reports, ";;failed;refused;3;") != (test.want == 500) {
+			t.Errorf("%v: got %d with %q", test, reply.Code, reports)
+		}
+	}
+}

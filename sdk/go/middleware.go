@@ -48,7 +48,7 @@ func (c *Client) Middleware(next http.Handler) http.Handler {
 		}()
 		next.ServeHTTP(reply, r)
 		returned = true
-		reply.begin()
+		reply.begin(http.StatusOK)
 	})
 }
 
@@ -87,29 +87,33 @@ type reply struct {
 	begun bool
 }
 
-func (r *reply) begin() {
-	if !r.begun {
-		r.begun = true
-		r.Header().Set(wire.BranchHeader, strings.Join(r.scope.EndHandler(), ","))
+// begin returns the status to send instead of the handler's.
+func (r *reply) begin(status int) int {
+	if r.begun {
+		return status
 	}
+	r.begun = true
+	status, reports := r.scope.EndHandler(status)
+	r.Header().Set(wire.BranchHeader, strings.Join(reports, ","))
+	return status
 }
 
 func (r *reply) WriteHeader(status int) {
 	if status >= http.StatusOK {
-		r.begin()
+		status = r.begin(status)
 	}
 	r.ResponseWriter.WriteHeader(status)
 }
 
 func (r *reply) Write(data []byte) (int, error) {
-	r.begin()
+	r.begin(http.StatusOK)
 	return r.ResponseWriter.Write(data)
 }
 
 func (r *reply) Flush() { r.FlushError() }
 
 func (r *reply) FlushError() error {
-	r.begin()
+	r.begin(http.StatusOK)
 	return http.NewResponseController(r.ResponseWriter).Flush()
 }
 

@@ -21,7 +21,7 @@ const (
 
 // branch is an XA transaction. XA statements take no parameters, but package wire has checked all that they contain.
 type branch struct {
-	conn        connection
+	conn        session
 	scope       *scope.Scope
 	participant string
 	ticket      string
@@ -31,7 +31,7 @@ type branch struct {
 func (s session) BeginBranch(ctx context.Context, within *scope.Scope, participant string, options driver.TxOptions) (sqldriver.Branch, error) {
 	var random [6]byte
 	rand.Read(random[:])
-	b := &branch{conn: s.connection, scope: within, participant: participant}
+	b := &branch{conn: s, scope: within, participant: participant}
 	b.ticket = fmt.Sprintf("%s.%x.%d", within.Transaction, random, within.Remaining(time.Now()))
 	b.xid = fmt.Sprintf("'%s', '%s/%s', %d", b.ticket, within.Cluster, participant, formatID)
 
@@ -43,7 +43,7 @@ func (s session) BeginBranch(ctx context.Context, within *scope.Scope, participa
 	default:
 		return nil, fmt.Errorf("unanimo: MySQL and MariaDB lack the isolation level %v: use one of the standard's four", level)
 	}
-	if err := b.run(ctx, statements...); err != nil {
+	if err := b.conn.run(ctx, statements...); err != nil {
 		// The isolation level would apply to the connection's next transaction.
 		b.conn.Close()
 		return nil, err
@@ -52,11 +52,11 @@ func (s session) BeginBranch(ctx context.Context, within *scope.Scope, participa
 }
 
 func (b *branch) Join(ctx context.Context) error {
-	return b.run(ctx, fmt.Sprintf("call unanimo_join('%s', '%s', '%s')", b.scope.Header(time.Now()), b.participant, b.ticket))
+	return b.conn.run(ctx, fmt.Sprintf("call unanimo_join('%s', '%s', '%s')", b.scope.Header(time.Now()), b.participant, b.ticket))
 }
 
 func (b *branch) Prepare(ctx context.Context) (string, error) {
-	return b.ticket, b.run(ctx, "xa end "+b.xid, "xa prepare "+b.xid)
+	return b.ticket, b.conn.run(ctx, "xa end "+b.xid, "xa prepare "+b.xid)
 }
 
 // Release always closes a connection of MariaDB, where no agent can finish the branch while it is attached.
@@ -71,22 +71,13 @@ func (b *branch) Rollback() error {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
 	// This fails if the branch has ended already, as after a deadlock.
-	b.run(ctx, "xa end "+b.xid)
+	b.conn.run(ctx, "xa end "+b.xid)
 	b.runOrClose(ctx, "xa rollback "+b.xid, "call unanimo_leave()", "rollback")
 	return nil
 }
 
 func (b *branch) runOrClose(ctx context.Context, statements ...string) {
-	if b.run(ctx, statements...) != nil {
+	if b.conn.run(ctx, statements...) != nil {
 		b.conn.Close()
 	}
-}
-
-func (b *branch) run(ctx context.Context, statements ...string) error {
-	for _, statement := range statements {
-		if _, err := b.conn.ExecContext(ctx, statement, nil); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -75,6 +75,32 @@ type session struct{ connection }
 // Idle is never true, because the server refuses COMMIT and ROLLBACK in an XA transaction.
 func (session) Idle() bool { return false }
 
+// ForbidWrites makes the session read-only, because DDL and procedures can leave a read-only SQL transaction.
+func (s session) ForbidWrites(ctx context.Context, inTransaction bool) (func() error, error) {
+	if err := s.run(ctx, "set session transaction read only"); err != nil {
+		return nil, err
+	}
+	statements := []string{"set session transaction read write"}
+	if !inTransaction {
+		// The application's statement may begin an SQL transaction, which must not stay on the connection.
+		statements = append(statements, "rollback")
+	}
+	return func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
+		defer cancel()
+		return s.run(ctx, statements...)
+	}, nil
+}
+
+func (s session) run(ctx context.Context, statements ...string) error {
+	for _, statement := range statements {
+		if _, err := s.ExecContext(ctx, statement, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (session) WatchRows(inner driver.Rows, closed func(error) error) driver.Rows {
 	return &rows{driverRows: inner.(driverRows), closed: closed}
 }

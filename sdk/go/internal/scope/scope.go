@@ -152,8 +152,9 @@ func (s *Scope) end() {
 	}
 }
 
-// EndHandler ends the scope, and returns the reports for the header unanimo-branch.
-func (s *Scope) EndHandler() []string {
+// EndHandler ends the scope of a handler that replies with status. It returns the status to send, and the reports for
+// the header unanimo-branch.
+func (s *Scope) EndHandler(status int) (int, []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.end()
@@ -167,13 +168,18 @@ func (s *Scope) EndHandler() []string {
 	if len(reports) == 0 && !s.onlyReads {
 		s.fail("", "", errors.New("unanimo: the handler has neither joined nor made a call: pass the request's context to the database, or call unanimo.ReadOnly if it only reads"))
 	}
+	// A client that follows a redirect discards its reports, and would commit without this call's work.
+	if len(reports) > 0 && slices.Contains([]int{301, 302, 303, 307, 308}, status) {
+		s.fail("", "failed", errors.New("unanimo: a handler that has joined or made a call cannot redirect: reply with another status"))
+		status = 500
+	}
 	if s.failure != nil {
-		return append(reports, s.Refused(s.number, *s.failure))
+		return status, append(reports, s.Refused(s.number, *s.failure))
 	}
 	if len(reports) == 0 {
-		return []string{s.Untouched(s.number)}
+		return status, []string{s.Untouched(s.number)}
 	}
-	return reports
+	return status, reports
 }
 
 // EndInitiator ends the scope, and returns the calls for the commit or the abort, and the initiator's own refusal.

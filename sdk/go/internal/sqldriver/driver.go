@@ -1,7 +1,7 @@
 // Package sqldriver wraps a driver of database/sql, so that everything above it, such as an ORM, stays as it is.
 //
-// Under a context with a scope, BeginTx joins and Commit prepares. Every other statement under such a context runs in a
-// read-only SQL transaction. Under any other context the wrapper only forwards.
+// Under a context with a scope, BeginTx joins and Commit prepares. Every other statement under such a context runs
+// read-only. Under any other context the wrapper only forwards.
 package sqldriver
 
 import (
@@ -33,6 +33,9 @@ type Session interface {
 	driver.Validator
 	// BeginBranch begins an SQL transaction that Branch.Join will join.
 	BeginBranch(ctx context.Context, s *scope.Scope, participant string, options driver.TxOptions) (Branch, error)
+	// ForbidWrites makes the server refuse writes until restore is called. If inTransaction, the application's read-only
+	// SQL transaction is running, and goes on afterwards.
+	ForbidWrites(ctx context.Context, inTransaction bool) (restore func() error, err error)
 	// Idle reports whether the server has said that no SQL transaction is running.
 	Idle() bool
 	// WatchRows returns rows that call closed when they are closed, with the error that ended them.

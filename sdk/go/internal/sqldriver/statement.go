@@ -18,7 +18,6 @@ var (
 // finish, which is nil if the statement has nothing to do with a distributed transaction.
 func (c *conn) guard(ctx context.Context) (finish func(error) error, err error) {
 	s := scope.From(ctx)
-	observe := func(err error) error { return c.database.Observe(s, err) }
 	switch tx := c.tx.(type) {
 	case *joinedTx:
 		if c.Idle() {
@@ -37,21 +36,19 @@ func (c *conn) guard(ctx context.Context) (finish func(error) error, err error) 
 		case c.Idle():
 			return nil, c.database.RefuseWrite(s, errEnded)
 		}
-		return observe, nil
 	}
 	if s == nil {
 		return nil, nil
 	}
-	// pgx ends a transaction under the context of its begin, and a reader may cancel that before it closes the rows.
-	tx, err := c.Session.BeginTx(context.WithoutCancel(ctx), driver.TxOptions{ReadOnly: true})
+	restore, err := c.ForbidWrites(ctx, c.tx != nil)
 	if err != nil {
 		return nil, err
 	}
 	return func(err error) error {
-		if tx.Rollback() != nil {
+		if restore() != nil {
 			c.Close()
 		}
-		return observe(err)
+		return c.database.Observe(s, err)
 	}, nil
 }
 
