@@ -66,15 +66,13 @@ public final class TransactionBuilder {
     /** Runs a one-shot transaction, with an operation for each {@code participant} or {@code participant/operation}. */
     public Committed submit(Map<String, ?> branches) {
         refuseNesting();
-        if (key == null) {
-            key = UUID.randomUUID().toString();
-        }
+        String requestKey = key != null ? key : UUID.randomUUID().toString();
         var body = json.createObjectNode();
         branches.forEach(body.putObject("branches")::putPOJO);
         if (after != null) {
             body.put("after", after);
         }
-        return Committed.of(coordinators.send(deciding("", body), timeout), json);
+        return Committed.of(coordinators.send(deciding("", requestKey, body), timeout), json);
     }
 
     /** Runs an interactive transaction. An exception aborts it, and is thrown again unless a call or a join has failed. */
@@ -206,12 +204,12 @@ public final class TransactionBuilder {
         }
         summary.refusal().ifPresent(value -> body.put("message", value).putRawValue("refusal", new RawValue(value)));
         begun.optional("after").ifPresent(previous -> body.set("after", previous));
-        return deciding("/" + begun.path("transaction").asString() + verb, body);
+        return deciding("/" + begun.path("transaction").asString() + verb, key, body);
     }
 
-    private Request deciding(String path, ObjectNode body) {
+    private Request deciding(String path, String requestKey, ObjectNode body) {
         body.put("timeout_ms", tryTime().toMillis());
-        return new Request(path, key, json.writeValueAsString(body), tryTime().plusSeconds(1));
+        return new Request(path, requestKey, json.writeValueAsString(body), tryTime().plusSeconds(1));
     }
 
     private Duration tryTime() {

@@ -2,6 +2,7 @@ package dev.unanimo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import com.sun.net.httpserver.HttpServer;
@@ -66,6 +67,17 @@ class CoordinatorsTest {
         var first = requests.getFirst();
         assertEquals("\"a \\\"key\\\"\"", first.key());
         assertEquals(List.of(first, first, new Received(first.key(), "first", first.body())), requests);
+    }
+
+    @Test
+    void eachSubmitWithoutAKeyGetsItsOwnAndKeepsItForItsCopies() throws IOException {
+        try (var unanimo = connect(node(503, NO_LEADER), node(200, COMMITTED))) {
+            var builder = unanimo.transaction();
+            builder.submit(Map.of("wallet/debit", 600));
+            builder.submit(Map.of("wallet/debit", 600));
+        }
+        assertEquals(requests.get(0).key(), requests.get(1).key());
+        assertNotEquals(requests.get(1).key(), requests.get(2).key());
     }
 
     @Test
