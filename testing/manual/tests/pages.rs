@@ -27,7 +27,8 @@ fn files(extensions: &[&str]) -> Vec<PathBuf> {
             let name = entry.file_name().to_string_lossy().into_owned();
             let path = folder.join(&name);
             if entry.file_type().expect("a file type").is_dir() {
-                let is_built = name == "target" || entry.path().join("CACHEDIR.TAG").exists();
+                let is_built =
+                    name == "target" || name == "node_modules" || entry.path().join("CACHEDIR.TAG").exists();
                 if !is_built && (!name.starts_with('.') || name == ".ci") {
                     folders.push(path);
                 }
