@@ -18,25 +18,25 @@ from unanimo._wire import Context
 CONTEXT = Context("shop", "019aa5e2-3c00-7000-8000-000000000007", 1763712005000, 600_000)
 HEADERS = {"unanimo-context": str(CONTEXT), "unanimo-call": "3", "unanimo-path": "seats"}
 
-type Serve = Callable[[Callable[[], object], dict[str, str]], httpx.Response]
+type Serve = Callable[..., httpx.Response]
 
 
-def serve_wsgi(handler: Callable[[], object], headers: dict[str, str]) -> httpx.Response:
+def serve_wsgi(handler: Callable[[], object], headers: dict[str, str], status: int = 200) -> httpx.Response:
     def app(environ: WSGIEnvironment, start_response: StartResponse) -> Iterator[bytes]:
         assert "HTTP_UNANIMO_CONTEXT" not in environ
         handler()
-        start_response("200 OK", [("Unanimo-Branch", "copied")])
+        start_response(f"{status} Chosen", [("Unanimo-Branch", "copied")])
         yield b"{}"
 
     transport = httpx.WSGITransport(unanimo.WSGIMiddleware(app, cluster="shop"), raise_app_exceptions=False)
     return httpx.Client(transport=transport).post("http://127.0.0.1/", headers=headers)
 
 
-def serve_asgi(handler: Callable[[], object], headers: dict[str, str]) -> httpx.Response:
+def serve_asgi(handler: Callable[[], object], headers: dict[str, str], status: int = 200) -> httpx.Response:
     app = FastAPI()
     app.add_middleware(unanimo.Middleware, cluster="shop")
 
-    @app.post("/")
+    @app.post("/", status_code=status)
     def route() -> None:
         handler()
 
@@ -118,3 +118,12 @@ def test_a_call_that_is_too_deep_is_not_sent(serve: Serve) -> None:
             http.post("http://127.0.0.1/")
 
     assert reports(serve(handler, HEADERS | {"unanimo-call": number})) == [f";failed;refused;{number}"]
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+def test_a_handler_that_has_made_a_call_cannot_redirect(serve: Serve, status: int) -> None:
+    http = unanimo.wrap(httpx.Client(transport=httpx.MockTransport(lambda _: httpx.Response(200))))
+    response = serve(lambda: http.post("http://127.0.0.1/"), HEADERS, status)
+    assert (response.status_code, reports(response)) == (500, [";200;replied;3.1", ";failed;refused;3"])
+    response = serve(unanimo.only_reads, HEADERS, status)
+    assert (response.status_code, reports(response)) == (status, [";;untouched;3"])

@@ -40,7 +40,8 @@ class Middleware:
                 started = True
                 if scope:
                     headers = [header for header in message.get("headers", ()) if header[0].lower() != _BRANCH]
-                    message = {**message, "headers": [*headers, (_BRANCH, _serving.close_scope(scope).encode())]}
+                    status, branch = _serving.close_scope(scope, message["status"])
+                    message = {**message, "status": status, "headers": [*headers, (_BRANCH, branch.encode())]}
             await send(message)
 
         try:

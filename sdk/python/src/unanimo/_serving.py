@@ -11,6 +11,8 @@ from ._scope import Scope
 from ._wire import Context, Failure
 
 _IDLE = Failure("", "the handler has neither joined nor made a call: if it only reads, call unanimo.only_reads()")
+_REDIRECTED = Failure("failed", "a handler that has joined or made a call cannot redirect: reply with another status")
+_REDIRECTS = (301, 302, 303, 307, 308)
 
 
 def open_scope(headers: Mapping[str, str], cluster: str) -> Scope | None:
@@ -27,16 +29,22 @@ def open_scope(headers: Mapping[str, str], cluster: str) -> Scope | None:
     return Scope(context, headers[_wire.CALL], headers.get(_wire.PATH, ""))
 
 
-def close_scope(scope: Scope) -> str:
-    """Returns the reply's `unanimo-branch`."""
+def close_scope(scope: Scope, status: int) -> tuple[int, str]:
+    """Returns the status to send instead of the handler's, and the reply's `unanimo-branch`."""
     record, context, number = scope.close(), scope.context, scope.number
     reports = [context.joined(number, ticket.participant, ticket.name) for ticket in record.tickets]
     for call in record.calls:
-        status, branch = call.reply
-        reports += filter(None, [branch, context.replied(call.number, status)])
-    if record.failure:
-        reports.append(context.refused(number, record.failure))
-    return ",".join(reports) or (context.untouched(number) if scope.only_reads else context.refused(number, _IDLE))
+        call_status, branch = call.reply
+        reports += filter(None, [branch, context.replied(call.number, call_status)])
+    failure = record.failure
+    # A client that follows a redirect discards its reports, and would commit without this call's work.
+    if reports and status in _REDIRECTS:
+        status, failure = 500, failure if failure and failure.cause else _REDIRECTED
+    if failure:
+        reports.append(context.refused(number, failure))
+    if not reports:
+        reports.append(context.untouched(number) if scope.only_reads else context.refused(number, _IDLE))
+    return status, ",".join(reports)
 
 
 @dataclass(frozen=True)

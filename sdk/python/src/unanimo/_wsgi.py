@@ -3,6 +3,7 @@
 import sys
 import traceback
 from collections.abc import Callable, Iterable, Iterator
+from http import HTTPStatus
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -39,7 +40,10 @@ class WSGIMiddleware:
             status: str, headers: list[tuple[str, str]], exc_info: Any = None, /
         ) -> Callable[[bytes], object]:
             others = [header for header in headers if header[0].lower() != _wire.BRANCH]
-            return start_response(status, [*others, (_wire.BRANCH, _serving.close_scope(scope))], exc_info)
+            code, branch = _serving.close_scope(scope, int(status[:3]))
+            if code != int(status[:3]):
+                status = f"{code} {HTTPStatus(code).phrase}"
+            return start_response(status, [*others, (_wire.BRANCH, branch)], exc_info)
 
         body: Iterable[bytes] = ()
         try:
