@@ -85,8 +85,8 @@
 //!
 //! Read [`transaction`] and [`table`] first, then [`branch`]. [`coordinator`] and [`participant`] have the
 //! rules that span transactions, and [`access`] says which caller may make which call. [`admission`] and
-//! [`deadlock`] keep transactions out of each other's way, and [`ticket`] lets other languages join. The rest is the values in messages and records, and
-//! a few parsers and formatters that all crates share.
+//! [`deadlock`] keep transactions out of each other's way, and [`ticket`] lets other languages join. The rest
+//! is the values in messages and records, and a few parsers and formatters that all crates share.
 //!
 //! Timers, retries and storage are left to the drivers, and the isolation of transactions from each other to
 //! the resource managers.

@@ -9,6 +9,7 @@ mod outcomes;
 mod promises;
 
 use std::future::ready;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
@@ -39,6 +40,8 @@ pub(crate) struct DatabaseJournal {
     outcomes: Mutex<RecentOutcomes>,
     recorded: Notify,
     finished: Notify,
+    /// Whether a commit has returned [`Durable::AfterSync`]. Other resource managers lack `sync`.
+    needs_sync: AtomicBool,
 }
 
 impl DatabaseJournal {
@@ -58,6 +61,7 @@ impl DatabaseJournal {
             outcomes: Mutex::default(),
             recorded: Notify::new(),
             finished: Notify::new(),
+            needs_sync: AtomicBool::new(false),
         }
     }
 
@@ -145,7 +149,9 @@ impl BranchJournal for DatabaseJournal {
     fn commit(&self, transaction: TransactionId, redo: Bytes) -> Call<'_, Durable> {
         Box::pin(async move {
             let explain = |error| self.explain_loss(transaction, error);
-            self.calls.commit_explained(transaction, &redo, explain).await?;
+            if self.calls.commit_explained(transaction, &redo, explain).await? == Durable::AfterSync {
+                self.needs_sync.store(true, Ordering::Release);
+            }
             // The acknowledgement carries a position of the shared journal, which only a later `sync`
             // returns.
             Some(Durable::AfterSync)
@@ -163,7 +169,12 @@ impl BranchJournal for DatabaseJournal {
     }
 
     fn sync(&self) -> Call<'_, Option<Witness>> {
-        Box::pin(async { self.sync_commits().await.map(Some) })
+        Box::pin(async {
+            if self.needs_sync.load(Ordering::Acquire) {
+                self.calls.sync().await?;
+            }
+            self.sync_commits().await.map(Some)
+        })
     }
 
     fn settle(

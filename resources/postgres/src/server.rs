@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
-use tokio_postgres::SimpleQueryRow;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Row, SimpleQueryRow};
 use unanimo_core::error_chain;
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::BoxError;
@@ -50,6 +50,8 @@ pub(crate) struct Server {
     pool: Pool<TokioPostgres>,
     /// The connection for [`query`](Self::query).
     for_records: Pool<TokioPostgres>,
+    /// The connections for [`look_up`](Self::look_up).
+    for_lookups: Pool<TokioPostgres>,
     /// The connection for [`send_heartbeat`](Self::send_heartbeat) and [`fence`](Self::fence).
     for_heartbeats: Pool<TokioPostgres>,
 }
@@ -61,6 +63,8 @@ pub(crate) const BATCH: usize = 10_000;
 pub(crate) const READ_ONLY: &str =
     "the server is a standby or a demoted primary, or default_transaction_read_only is on";
 
+const LOOKUP_CONNECTIONS: usize = 4;
+
 const FROM_SESSIONS: &str = "from pg_stat_activity where datname = current_database()";
 
 /// The server's reply to a statement.
@@ -71,6 +75,7 @@ impl Server {
         let (for_records, for_heartbeats) = (pool.sibling(1), pool.sibling_ignoring_standbys(1));
         Self {
             names,
+            for_lookups: pool.sibling(LOOKUP_CONNECTIONS),
             pool,
             for_records,
             for_heartbeats,
@@ -176,7 +181,7 @@ impl Server {
     }
 
     /// The identifier and the age in seconds of each prepared transaction whose identifier has this prefix.
-    async fn list_prepared(&self, prefix: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
+    pub(crate) async fn list_prepared(&self, prefix: &str) -> Result<Vec<SimpleQueryRow>, ResourceError> {
         // Avoids `LIKE`, because an underscore in a name would be a wildcard.
         let list = format!(
             "select gid, {} from pg_prepared_xacts \
@@ -326,7 +331,25 @@ impl Server {
         sql: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Rows, ResourceError> {
-        let lease = Self::take(&self.for_records).await?;
+        Self::query_on(&self.for_records, sql, parameters).await
+    }
+
+    /// Like [`query`](Self::query), for the frequent reads of an agent. The server may be a standby.
+    pub(crate) async fn look_up(
+        &self,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, ResourceError> {
+        let rows = Self::query_on(&self.for_lookups, sql, parameters).await?;
+        rows.map_err(unavailable)
+    }
+
+    async fn query_on(
+        pool: &Pool<TokioPostgres>,
+        sql: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Rows, ResourceError> {
+        let lease = Self::take(pool).await?;
         if lease.is_new && !lease.is_pooled {
             configure(&lease, &use_index(Scope::Session)).await?;
         }

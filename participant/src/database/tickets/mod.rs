@@ -1,18 +1,23 @@
 //! The resource manager of an agent, which finishes the [tickets](unanimo_core::ticket) that services in other
 //! languages have prepared.
 //!
-//! An agent is a participant with [reservations](super::reservations) in a shared journal. Its `reserve` inserts
-//! the rows of the claims, so they are committed with the record of the promise. A decision first ends the
-//! prepared transactions, which no SQL transaction can do, and then the reservation, which deletes those rows.
-//! After a crash between the two, the decision is delivered again, and the marks show what was committed.
+//! An agent is a participant with [reservations](super::reservations) in a shared journal. Its `reserve`
+//! inserts the rows of the claims, so they are committed with the record of the promise. A decision first
+//! ends the prepared transactions, which no SQL transaction can do, and then the reservation, which deletes
+//! those rows. After a crash between the two, the decision is delivered again, and the marks show what was
+//! committed.
+//!
+//! A committed ticket is durable and has released its locks, so nobody waits for the end of its reservation.
+//! That is left to [`sync`](ResourceManager::sync), where many reservations share one SQL transaction.
 
 mod sweep;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::try_join_all;
+use futures::TryFutureExt as _;
+use futures::future::{join_all, try_join_all};
 use unanimo_core::Vote;
 use unanimo_core::ticket::{Claim, ClaimReading, Ticket, TicketRow};
 
@@ -35,15 +40,21 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
         tickets: &[&Ticket],
     ) -> impl Future<Output = Result<u64, BoxError>> + Send;
 
-    /// Deletes the rows of claims, and their marks.
+    /// Deletes the rows of claims, and their marks. Returns the number of marks.
     fn delete_claims(
         &self,
         sql: &mut Self::Connection,
         tickets: &[&Ticket],
-    ) -> impl Future<Output = Result<(), BoxError>> + Send;
+    ) -> impl Future<Output = Result<u64, BoxError>> + Send;
 
-    /// The participant's prepared tickets, each with its age, or zero if the server does not know that. One without an age has only a part of its call's work, and is never claimed.
-    fn list(&self) -> impl Future<Output = Result<Vec<(Ticket, Option<Duration>)>, ResourceError>> + Send;
+    /// The participant's prepared tickets, each with its age, or with zero if the server does not know that.
+    fn list(&self) -> impl Future<Output = Result<Vec<(Ticket, Duration)>, ResourceError>> + Send;
+
+    /// Those of the tickets that are prepared, with the whole work of their calls.
+    fn find_prepared(
+        &self,
+        tickets: &[&Ticket],
+    ) -> impl Future<Output = Result<BTreeSet<Ticket>, ResourceError>> + Send;
 
     /// The claimed tickets of a transaction that have no mark, read at one instant.
     fn unmarked(
@@ -98,13 +109,7 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
         if !has_row && batch.len() > 1 {
             return Err("a ticket is void, so each claim runs alone".into());
         }
-        let prepared: BTreeSet<_> = self
-            .0
-            .list()
-            .await?
-            .into_iter()
-            .filter_map(|(ticket, age)| age.map(|_| ticket))
-            .collect();
+        let prepared = self.0.find_prepared(&tickets).await?;
         let read = |ticket: &Ticket| ClaimReading {
             has_row,
             is_prepared: prepared.contains(ticket),
@@ -116,14 +121,19 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
     }
 
     async fn confirm(&self, sql: &mut S::Connection, batch: &[BatchEntry<Claim>]) -> Result<(), BoxError> {
-        match &tickets_of(batch)[..] {
-            [] => Ok(()),
-            tickets => self.0.delete_claims(sql, tickets).await,
+        let tickets = tickets_of(batch);
+        // A restore can undo a ticket's commit. Without its claim the sweep would then roll it back.
+        if !tickets.is_empty() && self.0.delete_claims(sql, &tickets).await? < tickets.len() as u64 {
+            return Err("a claimed ticket is not committed".into());
         }
+        Ok(())
     }
 
     async fn cancel(&self, sql: &mut S::Connection, batch: &[BatchEntry<Claim>]) -> Result<(), BoxError> {
-        self.confirm(sql, batch).await
+        match &tickets_of(batch)[..] {
+            [] => Ok(()),
+            tickets => self.0.delete_claims(sql, tickets).await.map(drop),
+        }
     }
 }
 
@@ -131,12 +141,18 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
 pub struct Agent<M, S> {
     reservations: M,
     store: S,
+    /// The transactions whose tickets are committed, and whose reservations wait for `sync`.
+    unconfirmed: Mutex<BTreeSet<TransactionId>>,
 }
 
-impl<M, S: TicketStore> Agent<M, S> {
+impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
     /// An agent whose `reservations` share a journal, in the database of `store`.
     pub fn new(reservations: M, store: S) -> Self {
-        Self { reservations, store }
+        Self {
+            reservations,
+            store,
+            unconfirmed: Mutex::default(),
+        }
     }
 
     /// The statements, for the [`Sweep`].
@@ -144,11 +160,41 @@ impl<M, S: TicketStore> Agent<M, S> {
         self.store.clone()
     }
 
-    /// Ends the claimed tickets of a transaction. True if it has certainly ended them all itself.
-    async fn end_all(&self, transaction: TransactionId, end: End) -> Result<bool, ResourceError> {
+    fn unconfirmed(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+        self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends the claimed tickets of a transaction. Returns for each whether this call has certainly done it.
+    async fn end_all(&self, transaction: TransactionId, end: End) -> Result<Vec<bool>, ResourceError> {
         let tickets = self.store.unmarked(transaction).await?;
-        let ended = try_join_all(tickets.iter().map(|ticket| self.store.end(ticket, end))).await?;
-        Ok(ended.into_iter().all(|has_ended| has_ended))
+        try_join_all(tickets.iter().map(|ticket| self.store.end(ticket, end))).await
+    }
+
+    /// Commits the claimed tickets of a transaction. False if none was left.
+    async fn commit_tickets(&self, transaction: TransactionId) -> Result<bool, ResourceError> {
+        let ended = self.end_all(transaction, End::Confirm).await?;
+        if ended.contains(&false)
+            && let Some(lost) = self.store.unmarked(transaction).await?.first()
+        {
+            let text = format!("the server has neither the prepared ticket {lost} nor its mark");
+            return Err(ResourceError::promise_lost(text));
+        }
+        Ok(!ended.is_empty())
+    }
+
+    /// Ends a reservation that `commit` has left.
+    async fn confirm_late(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        let confirm = || self.reservations.commit(transaction, Bytes::new());
+        if confirm().await.is_err() {
+            match self.commit_tickets(transaction).and_then(|_| confirm()).await {
+                // The data was replaced, so the generation has changed. The participant then repeats the
+                // commit, which sets only this branch aside.
+                Ok(_) | Err(ResourceError::Failed { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.unconfirmed().remove(&transaction);
+        Ok(())
     }
 }
 
@@ -162,13 +208,19 @@ impl<M: ResourceManager, S: TicketStore> ResourceManager for Agent<M, S> {
     }
 
     async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        if !self.end_all(transaction, End::Confirm).await?
-            && let Some(lost) = self.store.unmarked(transaction).await?.first()
-        {
-            let text = format!("the server has neither the prepared ticket {lost} nor its mark");
-            return Err(ResourceError::promise_lost(text));
+        // Without a claim, only the reservation shows whether the promise is lost.
+        if !self.commit_tickets(transaction).await? {
+            return self.reservations.commit(transaction, redo).await;
         }
-        self.reservations.commit(transaction, redo).await
+        self.unconfirmed().insert(transaction);
+        Ok(Durable::AfterSync)
+    }
+
+    async fn sync(&self) -> Result<(), ResourceError> {
+        let transactions = self.unconfirmed().clone();
+        // Not `try_join_all`, which would drop calls that lead a batch.
+        let confirmed = join_all(transactions.into_iter().map(|id| self.confirm_late(id))).await;
+        confirmed.into_iter().collect()
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {

@@ -113,7 +113,7 @@ impl<S: TicketStore> Sweep<S> {
             let mut known = std::mem::take(tickets);
             for (ticket, age) in listed {
                 let sighting = known.remove(&ticket).unwrap_or(Sighting {
-                    prepared_at: age.and_then(|age| now.checked_sub(age)).unwrap_or(now),
+                    prepared_at: now.checked_sub(age).unwrap_or(now),
                     is_decided: false,
                     stage: Stage::Waiting,
                 });

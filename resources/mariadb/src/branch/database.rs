@@ -38,6 +38,9 @@ pub(crate) const DECISION_LOCK_TIMEOUTS: &str = "innodb_lock_wait_timeout = 10, 
 /// Maximum marks that one statement deletes.
 pub(crate) const BATCH: u64 = 10_000;
 
+/// A row of `XA RECOVER`: the format, the lengths of the two parts of the id, and these parts.
+pub(crate) type XaRow = (i64, usize, usize, Vec<u8>);
+
 /// How the server stores a promise.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Promises {
@@ -402,13 +405,19 @@ impl Database {
     /// All prepared XA branches of the participant at the server, each with the incarnation that has prepared
     /// it.
     pub(crate) async fn recover(&self) -> Result<Vec<(TransactionId, Incarnation)>, ResourceError> {
-        let session = self.begin_finishing("do 0").await?;
-        let rows: Vec<(i64, usize, usize, Vec<u8>)> = try_with_timeout(session.rows("xa recover")).await?;
-        session.end();
+        let rows = self.list_xa_ids().await?;
         let parsed = rows
             .iter()
             .filter_map(|(_, length, _, id)| self.names.parse(id, *length));
         Ok(parsed.collect())
+    }
+
+    /// The prepared XA branches of the whole server.
+    pub(crate) async fn list_xa_ids(&self) -> Result<Vec<XaRow>, ResourceError> {
+        let session = self.begin_finishing("do 0").await?;
+        let rows = try_with_timeout(session.rows("xa recover")).await?;
+        session.end();
+        Ok(rows)
     }
 
     /// Whether the server has a prepared XA branch of the participant. MySQL lists branches only for a

@@ -1,5 +1,6 @@
 //! The statements of an [agent](unanimo_participant::database::tickets) on MariaDB and MySQL.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use unanimo_sql::loan::mariadb::READ_ONLY_SESSION;
 use unanimo_sql::mariadb::sql::Sql;
 use unanimo_sql::schema::{OUTBOX, TICKETS, prepare};
 
-use crate::branch::database::{BATCH, Database};
+use crate::branch::database::{BATCH, Database, XaRow};
 use crate::checks::check_xa;
 use crate::connections::closing::{CLOSE_TIMEOUT, DETACH_DELAY};
 use crate::connections::failure::{Failure, try_with_timeout, unavailable, with_timeout};
@@ -151,30 +152,44 @@ impl TicketStore for MariaDbTickets {
         Ok(sql.affected_rows())
     }
 
-    async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<(), BoxError> {
+    async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<u64, BoxError> {
+        let count = format!(
+            "select count(*) from unanimo_ticket_marks where {}",
+            self.rows(tickets)
+        );
+        let marks = sql.query_first(count).await?.unwrap_or_default();
         // One statement for each key, because a scan would wait for the marks of prepared tickets.
         let delete = |ticket: &&Ticket| {
             let row = self.rows(&[*ticket]);
             format!("delete from unanimo_ticket_marks where {row}; delete from unanimo_claims where {row}")
         };
-        Ok(sql
-            .query_drop(tickets.iter().map(delete).collect::<Vec<_>>().join("; "))
-            .await?)
+        sql.query_drop(tickets.iter().map(delete).collect::<Vec<_>>().join("; "))
+            .await?;
+        Ok(marks)
     }
 
-    async fn list(&self) -> Result<Vec<(Ticket, Option<Duration>)>, ResourceError> {
-        let session = self.database.begin_finishing("do 0").await?;
-        let rows: Vec<(i64, usize, usize, Vec<u8>)> = try_with_timeout(session.rows("xa recover")).await?;
-        session.end();
-        let read = |(format, length, _, id): &(i64, usize, usize, Vec<u8>)| {
+    async fn list(&self) -> Result<Vec<(Ticket, Duration)>, ResourceError> {
+        let read = |(format, length, _, id): &XaRow| {
             let (ticket, owner) = str::from_utf8(id).ok()?.split_at_checked(*length)?;
             let ticket = ticket
                 .parse()
                 .ok()
                 .filter(|_| *format == FORMAT && owner == self.owner)?;
-            Some((ticket, Some(Duration::ZERO)))
+            Some((ticket, Duration::ZERO))
         };
-        Ok(rows.iter().filter_map(read).collect())
+        Ok(self
+            .database
+            .list_xa_ids()
+            .await?
+            .iter()
+            .filter_map(read)
+            .collect())
+    }
+
+    async fn find_prepared(&self, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, ResourceError> {
+        let wanted: BTreeSet<_> = tickets.iter().copied().collect();
+        let listed = self.list().await?.into_iter().map(|(ticket, _)| ticket);
+        Ok(listed.filter(|ticket| wanted.contains(ticket)).collect())
     }
 
     async fn unmarked(&self, transaction: TransactionId) -> Result<Vec<Ticket>, ResourceError> {
@@ -245,8 +260,7 @@ impl TicketStore for MariaDbTickets {
             }
             sleep(DETACH_DELAY).await;
             // The pause lets another agent finish, which may be ending the same ticket.
-            let is_listed = self.list().await?.iter().any(|(listed, _)| listed == ticket);
-            if !is_mysql && !is_listed && self.is_alive(ticket).await? {
+            if !is_mysql && self.find_prepared(&[ticket]).await?.is_empty() && self.is_alive(ticket).await? {
                 self.reregister(&branch).await?;
             }
         }

@@ -1,12 +1,14 @@
 //! The statements of an [agent](unanimo_participant::database::tickets) on PostgreSQL.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use tokio_postgres::SimpleQueryRow;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Row, SimpleQueryRow};
 use unanimo_core::ticket::{Ticket, TicketRow, may_void};
 use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::database::tickets::TicketStore;
@@ -20,10 +22,12 @@ use unanimo_sql::schema::{OUTBOX, TICKETS, prepare};
 
 use crate::database::Database;
 use crate::journal::tables::{began_here, own_row};
-use crate::promise::age_seconds;
 use crate::server::{BATCH, Server, TIMEOUT};
 
 const ROUTINES: &str = include_str!("routines.sql");
+
+/// Makes a query fail on a standby, whose rows may be stale, and which lists no prepared transactions.
+const ON_PRIMARY: &str = "with on_primary as (delete from unanimo_claims where false)";
 
 /// The tickets of one participant.
 #[derive(Clone)]
@@ -116,14 +120,11 @@ impl PostgresTickets {
     fn prefix(&self) -> String {
         format!("ticket/{}/", self.owner)
     }
+}
 
-    /// The condition for the claims of a transaction. `/` follows `.` in ASCII.
-    fn claims_of(&self, transaction: TransactionId) -> String {
-        let owner = literal(&self.owner);
-        format!(
-            "participant = {owner} and ticket > '{transaction}.' and ticket < '{transaction}/' and not is_void"
-        )
-    }
+/// The texts between which the tickets of a transaction lie. `/` follows `.` in ASCII.
+fn bounds(transaction: TransactionId) -> [String; 2] {
+    [format!("{transaction}."), format!("{transaction}/")]
 }
 
 fn texts(tickets: &[&Ticket]) -> Vec<String> {
@@ -138,41 +139,61 @@ impl TicketStore for PostgresTickets {
         Ok(sql.execute(insert, &[&self.owner, &texts(tickets)]).await?)
     }
 
-    async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<(), BoxError> {
-        let delete = "with marks as (delete from unanimo_ticket_marks where participant = $1 and ticket = any($2)) \
-                      delete from unanimo_claims where participant = $1 and ticket = any($2)";
-        sql.execute(delete, &[&self.owner, &texts(tickets)]).await?;
-        Ok(())
+    async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<u64, BoxError> {
+        let delete = "with claims as (delete from unanimo_claims where participant = $1 and ticket = any($2)) \
+                      delete from unanimo_ticket_marks where participant = $1 and ticket = any($2)";
+        Ok(sql.execute(delete, &[&self.owner, &texts(tickets)]).await?)
     }
 
-    async fn list(&self) -> Result<Vec<(Ticket, Option<Duration>)>, ResourceError> {
+    async fn list(&self) -> Result<Vec<(Ticket, Duration)>, ResourceError> {
         let prefix = self.prefix();
-        let list = format!(
-            "select gid, {}, transaction from pg_prepared_xacts where database = current_database() and starts_with(gid, {})",
-            age_seconds("prepared"),
-            literal(&prefix)
-        );
         let read = |row: &SimpleQueryRow| {
-            let [name, age, xid] = [0, 1, 2].map(|index| column(Some(row), index));
-            let ticket: Ticket = name.strip_prefix(&prefix)?.parse().ok()?;
+            let [name, age] = [0, 1].map(|index| column(Some(row), index));
             let age = Duration::try_from_secs_f64(age.parse().ok()?).ok()?;
-            // A service that has rolled back and begun again has prepared only a part of the call's work.
-            let is_whole = ticket.serial() == xid;
-            Some((ticket, is_whole.then_some(age)))
+            Some((name.strip_prefix(&prefix)?.parse().ok()?, age))
         };
-        Ok(self.server().rows(&list).await?.iter().filter_map(read).collect())
+        Ok(self
+            .server()
+            .list_prepared(&prefix)
+            .await?
+            .iter()
+            .filter_map(read)
+            .collect())
+    }
+
+    async fn find_prepared(&self, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, ResourceError> {
+        let prefix = self.prefix();
+        let names: Vec<_> = tickets.iter().map(|ticket| format!("{prefix}{ticket}")).collect();
+        // The subquery hides the list's length from the planner, which would plan each short list anew.
+        let query = format!(
+            "{ON_PRIMARY} select gid, transaction::text from pg_prepared_xacts \
+             where database = current_database() and gid in (select unnest((select $1::text[])))"
+        );
+        let rows = self
+            .server()
+            .look_up(&query, &[(&names, Type::TEXT_ARRAY)])
+            .await?;
+        let read = |row: &Row| {
+            let ticket: Ticket = row.get::<_, &str>(0).strip_prefix(&prefix)?.parse().ok()?;
+            // A service that has rolled back and begun again has prepared only a part of the call's work.
+            (ticket.serial() == row.get::<_, &str>(1)).then_some(ticket)
+        };
+        Ok(rows.iter().filter_map(read).collect())
     }
 
     async fn unmarked(&self, transaction: TransactionId) -> Result<Vec<Ticket>, ResourceError> {
+        // The subqueries keep the server to one plan.
         let query = format!(
-            "select ticket from unanimo_claims claims where {} and not exists (select from unanimo_ticket_marks marks \
-             where marks.participant = claims.participant and marks.ticket = claims.ticket offset 0)",
-            self.claims_of(transaction)
+            "{ON_PRIMARY} select ticket from unanimo_claims claims where participant = (select $1::text) \
+             and ticket > (select $2::text) and ticket < (select $3::text) and not is_void and not exists \
+             (select from unanimo_ticket_marks marks where marks.participant = claims.participant and marks.ticket = claims.ticket offset 0)"
         );
-        let rows = self.server().rows(&query).await?;
+        let [above, below] = bounds(transaction);
+        let values = [&self.owner, &above, &below].map(|text| (text as _, Type::TEXT));
+        let rows = self.server().look_up(&query, &values).await?;
         Ok(rows
             .iter()
-            .filter_map(|row| column(Some(row), 0).parse().ok())
+            .filter_map(|row| row.get::<_, &str>(0).parse().ok())
             .collect())
     }
 
@@ -209,10 +230,11 @@ impl TicketStore for PostgresTickets {
     }
 
     async fn delete_settled(&self, transaction: TransactionId) -> Result<(), ResourceError> {
+        let (owner, [above, below]) = (literal(&self.owner), bounds(transaction));
         let delete = format!(
-            "with claims as (delete from unanimo_claims where {} returning participant, ticket) \
-             delete from unanimo_ticket_marks where (participant, ticket) in (select * from claims)",
-            self.claims_of(transaction)
+            "with claims as (delete from unanimo_claims where participant = {owner} and ticket > '{above}' and ticket < '{below}' \
+             and not is_void returning participant, ticket) \
+             delete from unanimo_ticket_marks where (participant, ticket) in (select * from claims)"
         );
         self.server().rows(&delete).await.map(drop)
     }
