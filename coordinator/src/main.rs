@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use clap::Parser as _;
 use unanimo_coordinator::{
-    BootstrapError, COMMIT, ClusterOperator, Config, LOG_FILTER, LocalPage, LogFormat, LogLines, LogOutput,
-    Operator, RunError, SpanExport, TransactionQuery, VERSION, follow_revocations, log_to, run_from, runtime,
-    server_signals, until_terminated,
+    BootstrapError, COMMIT, ClusterOperator, Config, DelegatedCommand, LOG_FILTER, LocalPage, LogFormat,
+    LogLines, LogOutput, Operator, RunError, SpanExport, TransactionQuery, VERSION, follow_revocations,
+    log_to, run_from, runtime, server_signals, until_terminated,
 };
 use unanimo_core::{error_chain, printable};
 use unanimo_transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
@@ -58,6 +58,11 @@ impl Identity {
             Command::Serve { .. } | Command::Config { .. } if self.allow_plain_text => Err(
                 "this command does not accept --allow-plain-text: set allow_plain_text = true in the node's configuration file",
             ),
+            Command::Delegated(DelegatedCommand::Agent(_)) if has_certificates || self.roles.is_some() => {
+                Err(
+                    "agent does not accept --certificates or --roles: name the folder of its certificate in UNANIMO_CERTIFICATES",
+                )
+            }
             Command::Config { .. } | Command::Delegated(_) if has_certificates || self.roles.is_some() => {
                 Err(
                     "this command does not accept --certificates or --roles, because it calls no coordinator: see its --help",

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Config, RunError, run};
-use unanimo_core::Decision;
+use unanimo_core::{Decision, Output, Vote};
 use unanimo_harness::{Authority, Validity, eventually};
 use unanimo_proto::v1::admin_client::AdminClient;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
+use unanimo_proto::v1::get_outcome_reply::Known;
 use unanimo_proto::{Outcome, definite, v1};
 use unanimo_transport::{Connector as _, Credentials, PlainText, TcpConnector, TlsConnector, never_sent};
 
@@ -98,6 +99,40 @@ async fn register(channel: &Channel, name: &str, address: &str) -> Result<(), St
         .map(drop)
 }
 
+/// An agent has to learn that a transaction is decided, and nothing else about it.
+async fn a_participant_gets_outcomes_without_keys_or_results(
+    [client, participant]: [&Channel; 2],
+    bank: &TestParticipant,
+) {
+    bank.change(|bank| bank.vote = Some(Vote::YesWith(Output::new(b"7".to_vec()))));
+    let by_id = v1::GetOutcomeRequest {
+        cluster: "test".to_owned(),
+        transaction: submit_with_key(client, "with a result", bank).await,
+        ..Default::default()
+    };
+    bank.change(|bank| bank.vote = Some(Vote::Yes));
+    let ask = async |channel: &Channel, request: &v1::GetOutcomeRequest| {
+        let mut caller = CoordinatorClient::new(channel.clone());
+        until_known(async || caller.get_outcome(request.clone()).await).await
+    };
+    for (channel, results) in [(client, 1), (participant, 0)] {
+        let known = ask(channel, &by_id).await.unwrap().into_inner().known;
+        let Some(Known::Outcome(v1::Outcome {
+            outcome: Some(v1::outcome::Outcome::Committed(committed)),
+        })) = known
+        else {
+            panic!("{known:?}");
+        };
+        assert_eq!(committed.results.len(), results);
+    }
+    let by_key = v1::GetOutcomeRequest {
+        transaction: String::new(),
+        idempotency_key: "with a result".to_owned(),
+        ..by_id
+    };
+    assert_forbidden(ask(participant, &by_key).await, "needs the role client");
+}
+
 fn assert_forbidden<T: std::fmt::Debug>(answer: Result<T, Status>, names: &str) {
     assert_refused(answer, Code::PermissionDenied, names);
 }
@@ -165,6 +200,7 @@ async fn every_node_enforces_roles_and_a_rolling_restart_disables_plain_text() {
     }
     check_permission_matrix(&cluster, &authority, [north, south]).await;
     assert_eq!(south.received(), []);
+    a_participant_gets_outcomes_without_keys_or_results([&limited[0], &registrars[1][0]], north).await;
 
     assert_eq!(submit_in_plain_text(&cluster, 0, north).await, Decision::Commit);
     let keys = use_keys_while_plain_text_is_accepted(&cluster, &limited[0], north).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use unanimo_coordinator::{ClusterCondition, ClusterOperator, Operator, TransactionQuery};
 use unanimo_core::{AbortReason, Decision, TransactionId, Vote};
-use unanimo_harness::eventually;
+use unanimo_harness::{eventually, wait_until};
 use unanimo_proto::v1::branch_status::State;
 use unanimo_proto::v1::inquiry_answer::Answer;
 use unanimo_proto::v1::lock_holder::Holder;
@@ -257,43 +257,52 @@ async fn an_operator_settles_an_undelivered_abort_but_not_a_commit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_that_overtakes_its_request_ends_the_voting_and_can_be_settled() {
-    let cluster = TestCluster::start_with_rare_elections().await;
+    let mut cluster = TestCluster::start_with_rare_elections().await;
     let gone = TestParticipant::down(&cluster, "gone").await;
-    let leader = cluster.leader().await;
-    let (operator, client) = (operator(&cluster, leader), cluster.coordinator(leader).await);
-    let voting_timeout = Duration::from_secs(5);
-    // Retried, because the request has to arrive while the abort is being replicated.
-    let transaction = eventually("an abort that overtakes its request", async || {
+    let voting_timeout = Duration::from_secs(30);
+    // Retried, because a stalled disk can cost the leader its term.
+    let (operator, transaction) = eventually("an abort that overtakes its request", async || {
+        let leader = cluster.leader().await;
+        let (operator, mut client) = (operator(&cluster, leader), cluster.coordinator(leader).await);
+        // Without its followers the leader cannot record the abort before the request has started.
+        let followers = || (0..3).filter(move |node| *node != leader);
+        for follower in followers() {
+            cluster.stop_node(follower).await;
+        }
         let (transaction, began) = (new_transaction(), Instant::now());
+        let logged = cluster.status(leader).await.last_log_index;
         let (mut aborting, mut submitting) = (client.clone(), client.clone());
-        let abort = aborting.abort(v1::AbortTransactionRequest {
+        let abort = v1::AbortTransactionRequest {
             cluster: "test".to_owned(),
             transaction: transaction.to_string(),
-            participants: Vec::new(),
-            attempt: Default::default(),
-            idempotency_key: String::new(),
-            identity: String::new(),
-        });
-        let submit = submitting.submit(v1::SubmitRequest {
+            ..Default::default()
+        };
+        let abort = tokio::spawn(async move { aborting.abort(abort).await });
+        wait_until("the abort's proposal", async || {
+            abort.is_finished() || cluster.status(leader).await.last_log_index > logged
+        })
+        .await;
+        let submit = v1::SubmitRequest {
             voting_timeout_ms: voting_timeout.as_millis().try_into().unwrap(),
             ..submit_request(transaction, &[(&gone, "x")])
-        });
-        tokio::try_join!(abort, submit).ok()?;
+        };
+        let submit = tokio::spawn(async move { submitting.submit(submit).await });
+        wait_until("the request's start", async || {
+            submit.is_finished() || cluster.status(leader).await.in_flight > 0
+        })
+        .await;
+        followers().for_each(|follower| cluster.start_node(follower));
+        abort.await.unwrap().ok()?;
+        submit.await.unwrap().ok()?;
         let is_before_deadline = began.elapsed() < voting_timeout;
         // If the abort had arrived second, it would record the request's hash, and this different request
         // would be refused.
-        let other = submitting.submit(submit_request(transaction, &[(&gone, "y")]));
+        let other = client.submit(submit_request(transaction, &[(&gone, "y")]));
         other.await.ok()?;
-        // If the abort had been recorded before the request arrived, it would not be delivered to the member.
-        let is_delivering = operator
-            .why(transaction)
-            .await
-            .ok()?
-            .json()
-            .contains("participant_unavailable");
-        (is_before_deadline && is_delivering).then_some(transaction)
+        is_before_deadline.then_some((operator, transaction))
     })
     .await;
+    until_cause(&operator, transaction, "participant_unavailable").await;
     eventually("the end of the delivery", async || {
         let settled = operator.settle(transaction, "gone".to_owned(), "it is gone".to_owned());
         settled.await.ok()
