@@ -113,7 +113,7 @@ def kubernetes(programs):
     files = [folder / name for name in listed]
     assert {*files, folder / "kustomization.yaml"} == set(folder.glob("*.yaml"))
     recovery = folder / "recovery/pod.yaml"
-    check(sys.executable, "-m", "kubernetes_validate", "--strict", *files, recovery)
+    check(sys.executable, "-m", "kubernetes_validate", "--strict", *files, recovery, folder / "agent/deployment.yaml")
     certificates = make_certificates(programs)
     secrets = {f"unanimo-{node}": certificates / f"node-{node}" for node in NODES}
     pods = Pods([yaml.safe_load(file.read_text()) for file in files], secrets, image(programs))
