@@ -48,6 +48,11 @@ async fn count(admin: &mut Conn, query: &str) -> usize {
     admin.query::<Row, _>(query).await.unwrap().len()
 }
 
+async fn is_prepared(admin: &mut Conn, ticket: &Ticket) -> bool {
+    let listed: Vec<(i64, u8, u8, String)> = admin.query("xa recover").await.unwrap();
+    listed.iter().any(|(.., id)| id.starts_with(&ticket.to_string()))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_leaves_the_tickets_of_another_database_with_the_same_names() {
     let folder = tempfile::tempdir().unwrap();
@@ -67,18 +72,13 @@ async fn an_agent_leaves_the_tickets_of_another_database_with_the_same_names() {
 
     let call = Call::join(&north, &north_url, EXPIRING).await;
     north_agent.kill().await.unwrap();
-    call.prepare().await;
+    let foreign = call.prepare().await;
     // The second void shows that a whole sweep has seen the ticket of north.
-    for voids in 1..=2 {
-        Call::join(&south, &south_url, EXPIRING).await.prepare().await;
-        wait_until("a void in south", async || {
-            count(&mut admin, "select 1 from south.unanimo_claims").await >= voids
-                && count(&mut admin, "xa recover").await <= 1
-        })
-        .await;
+    for _ in 0..2 {
+        let own = Call::join(&south, &south_url, EXPIRING).await.prepare().await;
+        wait_until("a void in south", async || !is_prepared(&mut admin, &own).await).await;
     }
-    assert_eq!(count(&mut admin, "select 1 from south.unanimo_claims").await, 2);
-    assert_eq!(count(&mut admin, "xa recover").await, 1);
+    assert!(is_prepared(&mut admin, &foreign).await);
 
     let ticket = Call::join(&south, &south_url, TIMEOUT).await.prepare().await;
     assert_eq!(claim(&south, ticket).await, Decision::Commit);
