@@ -62,7 +62,8 @@
           <configuration>
             <parameters>true</parameters>
             <compilerArgs>
-              <arg>-Xlint:all</arg>
+              <!-- The class files of Hibernate name annotations that it does not depend on. -->
+              <arg>-Xlint:all,-classfile</arg>
               <arg>-Werror</arg>
             </compilerArgs>
           </configuration>

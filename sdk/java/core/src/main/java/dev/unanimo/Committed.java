@@ -15,12 +15,13 @@ public final class Committed {
         this.json = json;
     }
 
-    /** Returns the commit that a node has answered, and throws any other outcome. */
-    static Committed of(JsonNode answer, ObjectMapper json) {
+    /** Returns the commit that a node has answered, and throws any other outcome. The key may be null. */
+    static Committed of(JsonNode answer, String key, ObjectMapper json) {
         return switch (answer.path("outcome").asString()) {
             case "committed" -> new Committed(answer, json);
             case "aborted" -> throw new AbortedException(answer, json, null);
-            default -> throw new UnknownOutcomeException("the node has answered " + answer, null);
+            default -> throw new UnknownOutcomeException("the node has answered " + answer.path("outcome"), key,
+                    answer.path("transaction").asString(null), null);
         };
     }
 

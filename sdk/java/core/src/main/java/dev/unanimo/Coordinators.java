@@ -29,10 +29,14 @@ final class Coordinators implements AutoCloseable {
      * A request below {@code /v1/transactions}.
      *
      * @param key the idempotency key, or null
+     * @param transaction the id, or null
      * @param body JSON, or null for a GET
      * @param tryTimeout how long one node may take
      */
-    record Request(String path, String key, String body, Duration tryTimeout) {
+    record Request(String path, String key, String transaction, String body, Duration tryTimeout) {
+        UnknownOutcomeException unknown(String problem, Throwable cause) {
+            return new UnknownOutcomeException(problem, key, transaction, cause);
+        }
     }
 
     private static final System.Logger LOG = System.getLogger(Coordinators.class.getName());
@@ -81,7 +85,7 @@ final class Coordinators implements AutoCloseable {
                         + ": " + body.path("detail").asString();
                 mayHaveEffect |= !body.path("effect").asString().equals("none");
                 if (!TRANSIENT.contains(response.statusCode())) {
-                    throw mayHaveEffect ? new UnknownOutcomeException(problem, null) : new UnanimoException(problem);
+                    throw mayHaveEffect ? request.unknown(problem, null) : new UnanimoException(problem);
                 }
                 pause = body.path("retry_after_ms").asLong(backoffMillis(tries));
             } catch (IOException e) {
@@ -95,7 +99,7 @@ final class Coordinators implements AutoCloseable {
             }
             preferred.compareAndSet(node, (node + 1) % nodes.size());
             if (!pause(pause, deadline)) {
-                throw new UnknownOutcomeException(problem, null);
+                throw request.unknown(problem, null);
             }
         }
     }
@@ -124,9 +128,9 @@ final class Coordinators implements AutoCloseable {
         var http = HttpRequest.newBuilder(URI.create(scheme + node + "/v1/transactions" + request.path()));
         if (request.body() != null) {
             http.header("Content-Type", "application/json").POST(HttpRequest.BodyPublishers.ofString(request.body()));
-        }
-        if (request.key() != null) {
-            http.header("Idempotency-Key", '"' + request.key().replace("\\", "\\\\").replace("\"", "\\\"") + '"');
+            if (request.key() != null) {
+                http.header("Idempotency-Key", '"' + request.key().replace("\\", "\\\\").replace("\"", "\\\"") + '"');
+            }
         }
         if (identity.get() != null) {
             http.header(IDENTITY, identity.get());
@@ -141,7 +145,7 @@ final class Coordinators implements AutoCloseable {
             throw new IOException("timed out", e);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            throw new UnknownOutcomeException("the thread was interrupted", e);
+            throw request.unknown("the thread was interrupted", e);
         } finally {
             response.cancel(true);
         }

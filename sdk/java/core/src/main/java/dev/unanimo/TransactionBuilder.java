@@ -9,6 +9,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.function.Consumer;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.node.ObjectNode;
@@ -28,15 +29,18 @@ public final class TransactionBuilder {
     private final String cluster;
     private final ObjectMapper json;
     private final List<Runnable> preconditions;
+    private final List<Consumer<Attempt>> attemptListeners;
     private String key;
     private String after;
     private Duration timeout = DEFAULT_TIMEOUT;
 
-    TransactionBuilder(Coordinators coordinators, String cluster, ObjectMapper json, List<Runnable> preconditions) {
+    TransactionBuilder(Coordinators coordinators, String cluster, ObjectMapper json, List<Runnable> preconditions,
+            List<Consumer<Attempt>> attemptListeners) {
         this.coordinators = coordinators;
         this.cluster = cluster;
         this.json = json;
         this.preconditions = preconditions;
+        this.attemptListeners = attemptListeners;
     }
 
     /** At most one transaction commits under a key, and a repeated call returns its outcome. */
@@ -72,7 +76,7 @@ public final class TransactionBuilder {
         if (after != null) {
             body.put("after", after);
         }
-        return Committed.of(coordinators.send(deciding("", requestKey, body), timeout), json);
+        return Committed.of(coordinators.send(deciding("", requestKey, null, body), timeout), requestKey, json);
     }
 
     /** Runs an interactive transaction. An exception aborts it, and is thrown again unless a call or a join has failed. */
@@ -105,9 +109,10 @@ public final class TransactionBuilder {
         for (int attempts = 1;; attempts++) {
             JsonNode begun = begin(Duration.ofNanos(deadline - System.nanoTime()));
             if (!begun.path("outcome").asString().equals("begun")) {
-                return new Success<>(Committed.of(begun, json), false, null);
+                return new Success<>(Committed.of(begun, key, json), false, null);
             }
             var attempt = new Attempt(Context.parse(begun.path("context").asString(), cluster), json);
+            attemptListeners.forEach(listener -> listener.accept(attempt));
             Success<T> success = null;
             try {
                 success = attempt(begun, attempt, work);
@@ -116,6 +121,10 @@ public final class TransactionBuilder {
                 // The margin leaves the next attempt time to begin, so that the caller hears this abort and not a timeout.
                 long latest = deadline - timeout.toNanos() / 4;
                 boolean repeatable = key != null && e.mayPass() && e.transaction().equals(attempt.context().transaction());
+                if (repeatable && attempt.retryObstacle().isPresent()) {
+                    e.addSuppressed(new UnanimoException("no attempt follows, because " + attempt.retryObstacle().get()));
+                    throw e;
+                }
                 if (!repeatable || !Coordinators.pause(Coordinators.backoffMillis(attempts), latest)) {
                     throw e;
                 }
@@ -130,7 +139,7 @@ public final class TransactionBuilder {
     private JsonNode begin(Duration remaining) {
         String body = json.createObjectNode().put("timeout_ms", timeout.toMillis()).toString();
         try {
-            return coordinators.send(new Request("/begin", key, body, QUICK_TRY), remaining);
+            return coordinators.send(new Request("/begin", key, null, body, QUICK_TRY), remaining);
         } catch (UnknownOutcomeException e) {
             throw key != null ? e : new UnanimoException("no transaction has begun: check that the cluster at "
                     + "UNANIMO_COORDINATORS runs, or start one with `unanimo dev`", e);
@@ -150,7 +159,7 @@ public final class TransactionBuilder {
                 throw thrown;
             }
             if (!answer.path("outcome").asString().equals("aborted")) {
-                return new Success<>(Committed.of(answer, json), false, null);
+                return new Success<>(Committed.of(answer, key, json), false, null);
             }
             if (answer.path("cause").asString().equals("requested") || thrown instanceof Error) {
                 throw thrown;
@@ -166,7 +175,7 @@ public final class TransactionBuilder {
             abort(begun, attempt, rejection);
             throw rejection;
         }
-        var committed = Committed.of(answer, json);
+        var committed = Committed.of(answer, key, json);
         return new Success<>(committed, committed.transaction().equals(transaction.id()), value);
     }
 
@@ -204,12 +213,13 @@ public final class TransactionBuilder {
         }
         summary.refusal().ifPresent(value -> body.put("message", value).putRawValue("refusal", new RawValue(value)));
         begun.optional("after").ifPresent(previous -> body.set("after", previous));
-        return deciding("/" + begun.path("transaction").asString() + verb, key, body);
+        String id = begun.path("transaction").asString();
+        return deciding("/" + id + verb, key, id, body);
     }
 
-    private Request deciding(String path, String requestKey, ObjectNode body) {
+    private Request deciding(String path, String requestKey, String id, ObjectNode body) {
         body.put("timeout_ms", tryTime().toMillis());
-        return new Request(path, requestKey, json.writeValueAsString(body), tryTime().plusSeconds(1));
+        return new Request(path, requestKey, id, json.writeValueAsString(body), tryTime().plusSeconds(1));
     }
 
     private Duration tryTime() {

@@ -2,6 +2,7 @@ package dev.unanimo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import dev.unanimo.context.Attempt;
 import dev.unanimo.context.IncomingCall;
 import dev.unanimo.context.Scope;
 import java.net.URLEncoder;
@@ -9,7 +10,9 @@ import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 import java.util.function.Function;
+import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.json.JsonMapper;
 
@@ -19,6 +22,7 @@ public final class Unanimo implements AutoCloseable {
     private final ObjectMapper json;
     private final Coordinators coordinators;
     private final List<Runnable> preconditions = new CopyOnWriteArrayList<>();
+    private final List<Consumer<Attempt>> attemptListeners = new CopyOnWriteArrayList<>();
 
     /** Reads the settings from the environment. */
     public Unanimo() {
@@ -33,12 +37,17 @@ public final class Unanimo implements AutoCloseable {
     }
 
     public TransactionBuilder transaction() {
-        return new TransactionBuilder(coordinators, cluster, json, preconditions);
+        return new TransactionBuilder(coordinators, cluster, json, preconditions, attemptListeners);
     }
 
     /** For the adapter of a framework: adds a check that throws if this thread must not begin an interactive transaction. */
     public void addPrecondition(Runnable check) {
         preconditions.add(check);
+    }
+
+    /** For the adapter of a framework: adds a listener that runs on the initiator's thread before the body of each attempt. */
+    public void addAttemptListener(Consumer<Attempt> listener) {
+        attemptListeners.add(listener);
     }
 
     /**
@@ -48,10 +57,28 @@ public final class Unanimo implements AutoCloseable {
      * @throws UnknownOutcomeException if that is undecided
      */
     public Optional<Committed> lookUp(String key) {
-        String query = "?key=" + URLEncoder.encode(key, UTF_8).replace("+", "%20");
-        var request = new Coordinators.Request(query, null, null, TransactionBuilder.QUICK_TRY);
-        var answer = coordinators.send(request, TransactionBuilder.DEFAULT_TIMEOUT);
-        return answer.path("outcome").asString().equals("unused") ? Optional.empty() : Optional.of(Committed.of(answer, json));
+        var answer = get("?key=" + encode(key), key, null);
+        boolean unused = answer.path("outcome").asString().equals("unused");
+        return unused ? Optional.empty() : Optional.of(Committed.of(answer, key, json));
+    }
+
+    /**
+     * Returns the commit of the transaction with this id.
+     *
+     * @throws AbortedException if it has aborted
+     * @throws UnknownOutcomeException if it is undecided, as it also is if no node has received its commit
+     */
+    public Committed lookUpTransaction(String id) {
+        return Committed.of(get("/" + encode(id), null, id), null, json);
+    }
+
+    private JsonNode get(String path, String key, String id) {
+        var request = new Coordinators.Request(path, key, id, null, TransactionBuilder.QUICK_TRY);
+        return coordinators.send(request, TransactionBuilder.DEFAULT_TIMEOUT);
+    }
+
+    private static String encode(String text) {
+        return URLEncoder.encode(text, UTF_8).replace("+", "%20");
     }
 
     /** For the adapter of an HTTP server: see {@link IncomingCall#accept}. */

@@ -2,8 +2,10 @@ package dev.unanimo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
@@ -17,13 +19,17 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import tools.jackson.databind.json.JsonMapper;
 
-/** The rule for repeating a request, against nodes that always give the same answer. */
+/** The rule for repeating a request, against nodes that begin, and otherwise always give the same answer. */
 class CoordinatorsTest {
     private static final String COMMITTED = "{\"outcome\":\"committed\",\"transaction\":\"t\",\"results\":{\"wallet\":400}}";
     private static final String REJECTED = "{\"reason\":\"UNKNOWN_PARTICIPANT\",\"effect\":\"none\"}";
     private static final String NO_LEADER = "{\"reason\":\"NO_LEADER\",\"effect\":\"unknown\",\"retry_after_ms\":1}";
+    private static final String LOST = "{\"reason\":\"WRONG_CLUSTER\",\"effect\":\"unknown\"}";
+    private static final String ID = "019aa5e2-3c00-7000-8000-000000000007";
+    private static final String BEGUN = "{\"outcome\":\"begun\",\"transaction\":\"" + ID + "\",\"context\":\"1;shop;" + ID
+            + ";1763712005000;4870;3030720049b4b79f\"}";
 
-    private record Received(String key, String identity, String body) {
+    private record Received(String target, String key, String identity, String body) {
     }
 
     private final List<HttpServer> servers = new ArrayList<>();
@@ -38,11 +44,18 @@ class CoordinatorsTest {
         var server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0, "/", exchange -> {
             try (exchange) {
                 var headers = exchange.getRequestHeaders();
-                requests.add(new Received(headers.getFirst("Idempotency-Key"), headers.getFirst("unanimo-cluster-identity"),
+                requests.add(new Received(exchange.getRequestURI().toString(), headers.getFirst("Idempotency-Key"),
+                        headers.getFirst("unanimo-cluster-identity"),
                         new String(exchange.getRequestBody().readAllBytes(), UTF_8)));
                 exchange.getResponseHeaders().set("unanimo-cluster-identity", "first");
                 exchange.sendResponseHeaders(status, 0);
                 exchange.getResponseBody().write(answer.getBytes(UTF_8));
+            }
+        });
+        server.createContext("/v1/transactions/begin", exchange -> {
+            try (exchange) {
+                exchange.sendResponseHeaders(200, 0);
+                exchange.getResponseBody().write(BEGUN.getBytes(UTF_8));
             }
         });
         server.start();
@@ -51,7 +64,7 @@ class CoordinatorsTest {
     }
 
     private static Unanimo connect(String... nodes) {
-        return new Unanimo(new Settings("dev", List.of(nodes), Optional.empty(), false), JsonMapper.shared());
+        return new Unanimo(new Settings("shop", List.of(nodes), Optional.empty(), false), JsonMapper.shared());
     }
 
     private static Committed submit(Unanimo unanimo) {
@@ -66,7 +79,7 @@ class CoordinatorsTest {
         }
         var first = requests.getFirst();
         assertEquals("\"a \\\"key\\\"\"", first.key());
-        assertEquals(List.of(first, first, new Received(first.key(), "first", first.body())), requests);
+        assertEquals(List.of(first, first, new Received(first.target(), first.key(), "first", first.body())), requests);
     }
 
     @Test
@@ -85,6 +98,37 @@ class CoordinatorsTest {
         try (var alone = connect(node(422, REJECTED)); var second = connect(node(503, NO_LEADER), node(422, REJECTED))) {
             assertEquals(UnanimoException.class, assertThrows(UnanimoException.class, () -> submit(alone)).getClass());
             assertThrows(UnknownOutcomeException.class, () -> submit(second));
+        }
+    }
+
+    @Test
+    void anUnknownOutcomeHasTheKeyThatSubmitHasMade() throws IOException {
+        try (var unanimo = connect(node(412, LOST))) {
+            var unknown = assertThrows(UnknownOutcomeException.class, () -> unanimo.transaction().submit(Map.of("wallet", 1)));
+            String key = requests.getFirst().key().replace("\"", "");
+            assertTrue(unknown.getMessage().contains(key), unknown.getMessage());
+            assertEquals(Optional.of(key), unknown.key());
+        }
+    }
+
+    @Test
+    void anUnknownOutcomeWithoutAKeyIsLookedUpByItsId() throws IOException {
+        try (var unanimo = connect(node(412, LOST)); var later = connect(node(200, COMMITTED))) {
+            var unknown = assertThrows(UnknownOutcomeException.class, () -> unanimo.transaction().run(_ -> { }));
+            assertTrue(unknown.getMessage().contains(ID), unknown.getMessage());
+            assertFalse(unknown.getMessage().contains("repeat the call with"), unknown.getMessage());
+            assertEquals(Optional.empty(), unknown.key());
+            assertEquals("t", later.lookUpTransaction(unknown.transaction().orElseThrow()).transaction());
+            assertEquals(new Received("/v1/transactions/" + ID, null, null, ""), requests.getLast());
+        }
+    }
+
+    @Test
+    void anUndecidedLookUpKeepsTheKeyAndTheId() throws IOException {
+        try (var unanimo = connect(node(200, "{\"outcome\":\"undecided\",\"transaction\":\"t\"}"))) {
+            var unknown = assertThrows(UnknownOutcomeException.class, () -> unanimo.lookUp("a b"));
+            assertEquals(List.of(Optional.of("a b"), Optional.of("t")), List.of(unknown.key(), unknown.transaction()));
+            assertEquals(new Received("/v1/transactions?key=a%20b", null, null, ""), requests.getLast());
         }
     }
 }

@@ -16,6 +16,7 @@ public final class Attempt extends Scope {
 
     private final List<Supplier<Reply>> calls = new ArrayList<>();
     private final List<Runnable> abortActions = new ArrayList<>();
+    private String retryObstacle;
 
     public Attempt(Context context, ObjectMapper json) {
         super(context, json);
@@ -38,6 +39,15 @@ public final class Attempt extends Scope {
 
     public synchronized void runAbortActions() {
         abortActions.forEach(Runnable::run);
+    }
+
+    /** Says why the body must not run again after an abort, and the remedy. */
+    public synchronized void forbidRetry(String reason) {
+        retryObstacle = reason;
+    }
+
+    public synchronized Optional<String> retryObstacle() {
+        return Optional.ofNullable(retryObstacle);
     }
 
     private Summary summarise(Optional<Failure> failure) {

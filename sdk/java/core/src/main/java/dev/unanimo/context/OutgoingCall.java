@@ -25,7 +25,10 @@ public final class OutgoingCall {
         return headers;
     }
 
-    /** Records the status of the reply, and all values of its header {@code unanimo-branch}. */
+    /**
+     * Records the status of the reply, and all values of its header {@code unanimo-branch}. Receive the whole body first:
+     * if that breaks off, the application may repeat the call, and both would commit.
+     */
     public void replied(int status, List<String> branches) {
         reply = new Reply(status, String.join(",", branches));
     }

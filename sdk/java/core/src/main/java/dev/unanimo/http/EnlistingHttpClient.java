@@ -21,7 +21,10 @@ import java.util.concurrent.Executor;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 
-/** Wraps a client, so that its requests are calls of the thread's transaction. Without one they pass unchanged. */
+/**
+ * Wraps a client, so that its requests are calls of the thread's transaction, whose replies are buffered. Without a
+ * transaction they pass unchanged.
+ */
 public final class EnlistingHttpClient extends HttpClient {
     private final HttpClient client;
 
@@ -35,7 +38,8 @@ public final class EnlistingHttpClient extends HttpClient {
     @Override
     public <T> HttpResponse<T> send(HttpRequest request, BodyHandler<T> body) throws IOException, InterruptedException {
         var call = Scope.current().map(Scope::beginCall);
-        return call.isEmpty() ? client.send(request, body) : note(call.get(), client.send(enlist(call.get(), request), body));
+        return call.isEmpty() ? client.send(request, body)
+                : note(call.get(), client.send(enlist(call.get(), request), BufferingSubscriber.before(body)));
     }
 
     @Override
@@ -47,7 +51,8 @@ public final class EnlistingHttpClient extends HttpClient {
     public <T> CompletableFuture<HttpResponse<T>> sendAsync(
             HttpRequest request, BodyHandler<T> body, PushPromiseHandler<T> push) {
         return Scope.current().map(Scope::beginCall)
-                .map(call -> client.sendAsync(enlist(call, request), body, push).thenApply(response -> note(call, response)))
+                .map(call -> client.sendAsync(enlist(call, request), BufferingSubscriber.before(body), push)
+                        .thenApply(response -> note(call, response)))
                 .orElseGet(() -> client.sendAsync(request, body, push));
     }
 

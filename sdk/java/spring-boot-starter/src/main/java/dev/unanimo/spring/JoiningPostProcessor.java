@@ -4,6 +4,7 @@ import dev.unanimo.Unanimo;
 import dev.unanimo.UnanimoException;
 import dev.unanimo.jdbc.JoiningDataSource;
 import java.sql.SQLException;
+import java.util.stream.Stream;
 import javax.sql.DataSource;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -14,9 +15,14 @@ import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.scheduling.TaskScheduler;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 import org.springframework.transaction.ConfigurableTransactionManager;
+import org.springframework.util.ClassUtils;
 
 /** Adapts every data source, transaction manager and executor, also those that the application defines itself. */
 final class JoiningPostProcessor implements BeanPostProcessor {
+    private static final boolean HAS_JPA = Stream.of("jakarta.persistence.EntityManager",
+            "org.springframework.orm.jpa.EntityManagerHolder")
+            .allMatch(name -> ClassUtils.isPresent(name, JoiningPostProcessor.class.getClassLoader()));
+
     private final Environment environment;
 
     JoiningPostProcessor(Environment environment) {
@@ -41,6 +47,9 @@ final class JoiningPostProcessor implements BeanPostProcessor {
             manager.addListener(new CommitGuard());
         } else if (bean instanceof Unanimo unanimo) {
             unanimo.addPrecondition(CommitGuard::refuseEnclosingTransaction);
+            if (HAS_JPA) {
+                unanimo.addAttemptListener(OpenSessionGuard::beforeAttempt);
+            }
         }
         return bean instanceof DataSource pool && !joins(pool) ? new JoiningDataSource(pool, participant(name)) : bean;
     }

@@ -2,8 +2,8 @@ package dev.unanimo.spring;
 
 import dev.unanimo.Settings;
 import dev.unanimo.Unanimo;
-import dev.unanimo.context.Scope;
 import java.util.Locale;
+import java.util.Objects;
 import javax.sql.DataSource;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
@@ -18,8 +18,8 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandi
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.boot.http.client.ClientHttpRequestFactoryBuilder;
 import org.springframework.boot.http.client.HttpClientSettings;
-import org.springframework.boot.http.client.HttpRedirects;
 import org.springframework.boot.restclient.RestClientCustomizer;
+import org.springframework.boot.restclient.RestTemplateBuilder;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -27,7 +27,6 @@ import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
-import org.springframework.http.client.ClientHttpRequestFactory;
 import org.springframework.util.function.SingletonSupplier;
 import tools.jackson.databind.json.JsonMapper;
 
@@ -86,12 +85,32 @@ public final class UnanimoAutoConfiguration {
         @Order(Ordered.HIGHEST_PRECEDENCE)
         RestClientCustomizer unanimoRestClientCustomizer(
                 ObjectProvider<ClientHttpRequestFactoryBuilder<?>> builders, ObjectProvider<HttpClientSettings> settings) {
-            ClientHttpRequestFactoryBuilder<?> builder = builders.getIfAvailable(ClientHttpRequestFactoryBuilder::detect);
-            var configured = settings.getIfAvailable(HttpClientSettings::defaults);
-            ClientHttpRequestFactory outside = builder.build(configured);
-            ClientHttpRequestFactory inside = builder.build(configured.withRedirects(HttpRedirects.DONT_FOLLOW));
-            return client -> client.requestInterceptor(new EnlistingInterceptor())
-                    .requestFactory((uri, method) -> (Scope.current().isPresent() ? inside : outside).createRequest(uri, method));
+            var factory = new EnlistingRequestFactory(
+                    builders.getIfAvailable(ClientHttpRequestFactoryBuilder::detect), settings.getIfAvailable());
+            return client -> client.requestInterceptor(new EnlistingInterceptor()).requestFactory(factory);
+        }
+    }
+
+    /** A customizer alone would not do, because it gets a factory that is built already, with the template's own settings. */
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = "org.springframework.boot.restclient.RestTemplateBuilder")
+    @SuppressWarnings("removal")
+    static class Templates {
+        @Bean
+        static BeanPostProcessor unanimoRestTemplatePostProcessor() {
+            return new BeanPostProcessor() {
+                @Override
+                public Object postProcessAfterInitialization(Object bean, String name) {
+                    return bean instanceof RestTemplateBuilder templates ? enlisting(templates) : bean;
+                }
+            };
+        }
+
+        private static RestTemplateBuilder enlisting(RestTemplateBuilder templates) {
+            ClientHttpRequestFactoryBuilder<?> factories =
+                    Objects.requireNonNullElseGet(templates.requestFactoryBuilder(), ClientHttpRequestFactoryBuilder::simple);
+            return templates.requestFactoryBuilder(settings -> new EnlistingRequestFactory(factories, settings))
+                    .additionalCustomizers(template -> template.getInterceptors().add(new EnlistingInterceptor()));
         }
     }
 }
