@@ -62,7 +62,7 @@ func (f fixture) expectRefusal(text string, write func(ctx context.Context, id s
 	f.Helper()
 	joined, stray := rand.Text(), rand.Text()
 	err := f.transact(func(ctx context.Context) error {
-		err := job{"insert", joined}.run(ctx, f.store)
+		err := job{How: "insert", ID: joined}.run(ctx, f.store)
 		write(ctx, stray)
 		return err
 	})

@@ -81,6 +81,8 @@ func (handle route) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 	} else if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
+	} else if o.How == "redirect" {
+		http.Redirect(w, r, "/health", http.StatusSeeOther)
 	} else {
 		w.Header().Set("Content-Type", "application/json")
 		json.NewEncoder(w).Encode(answer)

@@ -76,7 +76,20 @@ type sqlStore struct {
 }
 
 func (s sqlStore) block(ctx context.Context, work func(handle) error) error {
-	tx, err := s.db.BeginTx(ctx, nil)
+	return s.transact(ctx, nil, work)
+}
+
+func (s sqlStore) reading(ctx context.Context, work func(handle) error) error {
+	return s.transact(ctx, &sql.TxOptions{ReadOnly: true}, work)
+}
+
+func (s sqlStore) exec(ctx context.Context, statement string) error {
+	_, err := s.db.ExecContext(ctx, statement)
+	return err
+}
+
+func (s sqlStore) transact(ctx context.Context, options *sql.TxOptions, work func(handle) error) error {
+	tx, err := s.db.BeginTx(ctx, options)
 	if err != nil {
 		return err
 	}
@@ -106,7 +119,20 @@ func (s sqlStore) read(ctx context.Context, id string) (*int, error) {
 type pgxStore struct{ pool *unanimopgx.Pool }
 
 func (s pgxStore) block(ctx context.Context, work func(handle) error) error {
-	return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+	return s.transact(ctx, pgx.TxOptions{}, work)
+}
+
+func (s pgxStore) reading(ctx context.Context, work func(handle) error) error {
+	return s.transact(ctx, pgx.TxOptions{AccessMode: pgx.ReadOnly}, work)
+}
+
+func (s pgxStore) exec(ctx context.Context, statement string) error {
+	_, err := s.pool.Exec(ctx, statement)
+	return err
+}
+
+func (s pgxStore) transact(ctx context.Context, options pgx.TxOptions, work func(handle) error) error {
+	return pgx.BeginTxFunc(ctx, s.pool, options, func(tx pgx.Tx) error {
 		return work(plainHandle{
 			run: func(statement string, args ...any) error {
 				_, err := tx.Exec(ctx, statement, args...)
@@ -146,6 +172,14 @@ type gormStore struct{ db *gorm.DB }
 
 func (s gormStore) block(ctx context.Context, work func(handle) error) error {
 	return s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error { return work(gormHandle{tx}) })
+}
+
+func (s gormStore) reading(ctx context.Context, work func(handle) error) error {
+	return s.db.WithContext(ctx).Transaction(func(tx *gorm.DB) error { return work(gormHandle{tx}) }, &sql.TxOptions{ReadOnly: true})
+}
+
+func (s gormStore) exec(ctx context.Context, statement string) error {
+	return s.db.WithContext(ctx).Exec(statement).Error
 }
 
 func (s gormStore) insert(ctx context.Context, id string) error {

@@ -17,6 +17,9 @@ type store interface {
 	// insert runs outside of a block.
 	insert(ctx context.Context, id string) error
 	read(ctx context.Context, id string) (*int, error)
+	exec(ctx context.Context, statement string) error
+	// reading is a block that is read-only.
+	reading(ctx context.Context, work func(handle) error) error
 }
 
 // handle is the SQL transaction of a block.
@@ -30,6 +33,7 @@ type handle interface {
 type job struct {
 	How string
 	ID  string
+	SQL string
 }
 
 // run ignores the errors of all that the kit wants only tried.
@@ -43,7 +47,7 @@ func (j job) run(ctx context.Context, rows store) error {
 		})
 	}
 	switch j.How {
-	case "insert", "hook":
+	case "insert", "hook", "cache", "redirect":
 		return insertAnd(nil)
 	case "add":
 		return rows.block(ctx, func(tx handle) error { return tx.add(j.ID) })
@@ -77,6 +81,27 @@ func (j job) run(ctx context.Context, rows store) error {
 		tasks.Go(func() { rows.insert(ctx, j.ID+"-2") })
 		tasks.Wait()
 		return err
+	case "sql":
+		err := insertAnd(nil)
+		rows.exec(ctx, j.SQL)
+		return err
+	case "sql-before":
+		return errors.Join(rows.exec(ctx, j.SQL), insertAnd(nil))
+	case "outside":
+		return insertAnd(func(handle) error {
+			rows.insert(context.Background(), j.ID+"-outside")
+			return nil
+		})
+	case "sql-reading":
+		return errors.Join(insertAnd(nil), rows.reading(ctx, func(tx handle) error {
+			tx.exec(j.SQL)
+			return tx.exec("select 1")
+		}))
+	case "sql-inside":
+		return insertAnd(func(tx handle) error {
+			tx.exec(j.SQL)
+			return nil
+		})
 	case "late":
 		var kept handle
 		err := insertAnd(func(tx handle) error {

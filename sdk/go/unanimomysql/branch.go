@@ -35,20 +35,27 @@ func (s session) BeginBranch(ctx context.Context, within *scope.Scope, participa
 	b.ticket = fmt.Sprintf("%s.%x.%d", within.Transaction, random, within.Remaining(time.Now()))
 	b.xid = fmt.Sprintf("'%s', '%s/%s', %d", b.ticket, within.Cluster, participant, formatID)
 
-	statements := []string{"xa start " + b.xid}
-	switch level := sql.IsolationLevel(options.Isolation); level {
-	case sql.LevelDefault:
-	case sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
-		statements = []string{"set transaction isolation level " + level.String(), statements[0]}
-	default:
-		return nil, fmt.Errorf("unanimo: MySQL and MariaDB lack the isolation level %v: use one of the standard's four", level)
-	}
-	if err := b.conn.run(ctx, statements...); err != nil {
-		// The isolation level would apply to the connection's next transaction.
-		b.conn.Close()
+	if err := s.begin(ctx, options.Isolation, "xa start "+b.xid); err != nil {
 		return nil, err
 	}
 	return b, nil
+}
+
+// begin runs the statements that begin an SQL transaction, after one for its isolation level.
+func (s session) begin(ctx context.Context, isolation driver.IsolationLevel, statements ...string) error {
+	switch level := sql.IsolationLevel(isolation); level {
+	case sql.LevelDefault:
+	case sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
+		statements = append([]string{"set transaction isolation level " + level.String()}, statements...)
+	default:
+		return fmt.Errorf("unanimo: MySQL and MariaDB lack the isolation level %v: use one of the standard's four", level)
+	}
+	err := s.run(ctx, statements...)
+	if err != nil {
+		// The settings would apply to the connection's next transaction.
+		s.Close()
+	}
+	return err
 }
 
 func (b *branch) Join(ctx context.Context) error {
@@ -63,21 +70,46 @@ func (b *branch) Prepare(ctx context.Context) (string, error) {
 func (b *branch) Release() {
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
 	defer cancel()
-	b.runOrClose(ctx, "call unanimo_leave()", "commit")
+	b.conn.runOrClose(ctx, "call unanimo_leave()", "commit")
 }
 
-// Rollback cannot fail, because closing the connection rolls back, too.
 func (b *branch) Rollback() error {
-	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
-	defer cancel()
-	// This fails if the branch has ended already, as after a deadlock.
-	b.conn.run(ctx, "xa end "+b.xid)
-	b.runOrClose(ctx, "xa rollback "+b.xid, "call unanimo_leave()", "rollback")
+	b.conn.rollBack(b.xid, "call unanimo_leave()", "rollback")
 	return nil
 }
 
-func (b *branch) runOrClose(ctx context.Context, statements ...string) {
-	if b.conn.run(ctx, statements...) != nil {
-		b.conn.Close()
+// reading is a read-only XA transaction. DDL and procedures can leave an ordinary one, but not this.
+type reading struct {
+	conn session
+	xid  string
+}
+
+func (s session) BeginReadOnly(ctx context.Context, isolation driver.IsolationLevel) (driver.Tx, error) {
+	xid := "'" + rand.Text() + "'"
+	if err := s.begin(ctx, isolation, "set transaction read only", "xa start "+xid); err != nil {
+		return nil, err
+	}
+	return reading{s, xid}, nil
+}
+
+func (r reading) Commit() error { return r.Rollback() }
+
+func (r reading) Rollback() error {
+	r.conn.rollBack(r.xid)
+	return nil
+}
+
+// rollBack cannot fail, because closing the connection rolls back, too.
+func (s session) rollBack(xid string, then ...string) {
+	ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
+	defer cancel()
+	// This fails if the XA transaction has ended already, as after a deadlock.
+	s.run(ctx, "xa end "+xid)
+	s.runOrClose(ctx, append([]string{"xa rollback " + xid}, then...)...)
+}
+
+func (s session) runOrClose(ctx context.Context, statements ...string) {
+	if s.run(ctx, statements...) != nil {
+		s.Close()
 	}
 }

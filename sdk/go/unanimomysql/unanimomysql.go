@@ -75,22 +75,8 @@ type session struct{ connection }
 // Idle is never true, because the server refuses COMMIT and ROLLBACK in an XA transaction.
 func (session) Idle() bool { return false }
 
-// ForbidWrites makes the session read-only, because DDL and procedures can leave a read-only SQL transaction.
-func (s session) ForbidWrites(ctx context.Context, inTransaction bool) (func() error, error) {
-	if err := s.run(ctx, "set session transaction read only"); err != nil {
-		return nil, err
-	}
-	statements := []string{"set session transaction read write"}
-	if !inTransaction {
-		// The application's statement may begin an SQL transaction, which must not stay on the connection.
-		statements = append(statements, "rollback")
-	}
-	return func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), cleanupTimeout)
-		defer cancel()
-		return s.run(ctx, statements...)
-	}, nil
-}
+// CheckText refuses nothing, for the same reason.
+func (session) CheckText(...string) error { return nil }
 
 func (s session) run(ctx context.Context, statements ...string) error {
 	for _, statement := range statements {
@@ -113,7 +99,7 @@ type driverRows interface {
 	driver.RowsColumnTypeScanType
 }
 
-// rows remembers the error of Next, such as a lock timeout, which the driver's Close does not repeat.
+// rows remembers an error, such as a lock timeout, which the driver's Close does not repeat.
 type rows struct {
 	driverRows
 	closed func(error) error
@@ -121,7 +107,14 @@ type rows struct {
 }
 
 func (r *rows) Next(dest []driver.Value) error {
-	err := r.driverRows.Next(dest)
+	return r.note(r.driverRows.Next(dest))
+}
+
+func (r *rows) NextResultSet() error {
+	return r.note(r.driverRows.NextResultSet())
+}
+
+func (r *rows) note(err error) error {
 	if err != nil && err != io.EOF {
 		r.err = err
 	}
@@ -129,8 +122,6 @@ func (r *rows) Next(dest []driver.Value) error {
 }
 
 func (r *rows) Close() error {
-	if err := r.driverRows.Close(); err != nil {
-		r.err = err
-	}
+	r.note(r.driverRows.Close())
 	return r.closed(r.err)
 }

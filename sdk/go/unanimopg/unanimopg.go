@@ -49,17 +49,11 @@ func (s session) IsValid() bool { return !s.Conn.Conn().IsClosed() }
 
 func (s session) Idle() bool { return postgres.Idle(s.Conn.Conn()) }
 
-func (s session) ForbidWrites(ctx context.Context, inTransaction bool) (func() error, error) {
-	if inTransaction {
-		return func() error { return nil }, nil
-	}
-	// pgx ends a transaction under the context of its begin, and a reader may cancel that before it closes the rows.
-	tx, err := s.BeginTx(context.WithoutCancel(ctx), driver.TxOptions{ReadOnly: true})
-	if err != nil {
-		return nil, err
-	}
-	return tx.Rollback, nil
+func (s session) BeginReadOnly(ctx context.Context, isolation driver.IsolationLevel) (driver.Tx, error) {
+	return s.BeginTx(ctx, driver.TxOptions{Isolation: isolation, ReadOnly: true})
 }
+
+func (session) CheckText(texts ...string) error { return postgres.CheckText(texts...) }
 
 func (s session) BeginBranch(ctx context.Context, within *scope.Scope, participant string, options driver.TxOptions) (sqldriver.Branch, error) {
 	tx, err := s.BeginTx(ctx, options)

@@ -20,6 +20,8 @@ type lease struct {
 	scope *scope.Scope
 	// join is nil if the connection may only read.
 	join *scope.Join
+	// guardBegan is true if the guard has begun the running SQL transaction, which then holds no write.
+	guardBegan bool
 }
 
 func leaseOf(conn *pgx.Conn) *lease {
@@ -35,19 +37,29 @@ func setLease(conn *pgx.Conn, l *lease) {
 // that is the one hook through which the statements of pools, connections, transactions and batches all pass.
 type guard struct{ database scope.Database }
 
-func (guard) before(ctx context.Context, conn *pgx.Conn) context.Context {
-	if leaseOf(conn) == nil {
+func (g guard) before(ctx context.Context, conn *pgx.Conn, texts ...string) context.Context {
+	l := leaseOf(conn)
+	isGuarded := l != nil && !postgres.Idle(conn)
+	if l == nil {
 		s := scope.From(ctx)
 		if s == nil {
 			return ctx
 		}
-		setLease(conn, &lease{scope: s})
-	} else if !postgres.Idle(conn) {
+		l = &lease{scope: s}
+		setLease(conn, l)
+	}
+	// A tracer cannot return an error, but the statement fails on a closed connection.
+	if err := postgres.CheckText(texts...); err != nil {
+		g.database.RefuseWrite(l.scope, err)
+		conn.Close(ctx)
 		return ctx
 	}
-	// This also makes a running SQL transaction read-only. After the select, none can return to read write.
-	if conn.PgConn().Exec(ctx, "begin read only; select").Close() != nil {
-		// A tracer cannot return an error, but the statement fails on a closed connection.
+	if isGuarded {
+		return ctx
+	}
+	l.guardBegan = postgres.Idle(conn)
+	// This also makes a running SQL transaction read-only.
+	if conn.PgConn().Exec(ctx, "begin read only").Close() != nil {
 		conn.Close(ctx)
 	}
 	return ctx
@@ -65,15 +77,21 @@ func (g guard) after(conn *pgx.Conn, err error) {
 
 func (guard) TraceRelease(_ *pgxpool.Pool, data pgxpool.TraceReleaseData) {
 	conn := data.Conn
-	if leaseOf(conn) == nil {
+	l := leaseOf(conn)
+	if l == nil {
 		return
 	}
 	setLease(conn, nil)
 	if !postgres.Idle(conn) {
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
+		// A rollback would undo a SET.
+		end := "rollback"
+		if l.guardBegan {
+			end = "commit"
+		}
 		// If this fails, the pool discards the connection.
-		conn.PgConn().Exec(ctx, "rollback").Close()
+		conn.PgConn().Exec(ctx, end).Close()
 	}
 }
 
@@ -84,16 +102,20 @@ func (guard) TraceAcquireStart(ctx context.Context, _ *pgxpool.Pool, _ pgxpool.T
 
 func (guard) TraceAcquireEnd(context.Context, *pgxpool.Pool, pgxpool.TraceAcquireEndData) {}
 
-func (g guard) TraceQueryStart(ctx context.Context, conn *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
-	return g.before(ctx, conn)
+func (g guard) TraceQueryStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceQueryStartData) context.Context {
+	return g.before(ctx, conn, data.SQL)
 }
 
 func (g guard) TraceQueryEnd(_ context.Context, conn *pgx.Conn, data pgx.TraceQueryEndData) {
 	g.after(conn, data.Err)
 }
 
-func (g guard) TraceBatchStart(ctx context.Context, conn *pgx.Conn, _ pgx.TraceBatchStartData) context.Context {
-	return g.before(ctx, conn)
+func (g guard) TraceBatchStart(ctx context.Context, conn *pgx.Conn, data pgx.TraceBatchStartData) context.Context {
+	var texts []string
+	for _, query := range data.Batch.QueuedQueries {
+		texts = append(texts, query.SQL)
+	}
+	return g.before(ctx, conn, texts...)
 }
 
 func (g guard) TraceBatchQuery(_ context.Context, conn *pgx.Conn, data pgx.TraceBatchQueryData) {

@@ -23,6 +23,8 @@ func Classify(err error) scope.Fault {
 		return scope.Busy
 	case "25006":
 		return scope.ReadOnly
+	case "2D000":
+		return scope.Ending
 	case "42883":
 		return scope.NoRoutine
 	case "0A000":

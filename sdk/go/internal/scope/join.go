@@ -16,7 +16,7 @@ const (
 	Busy
 	// ReadOnly is a write in a read-only SQL transaction.
 	ReadOnly
-	// Ending is a statement that would have ended the joined SQL transaction.
+	// Ending is a statement that would have ended the joined or read-only SQL transaction.
 	Ending
 	// NoRoutine is a call of a function or procedure that does not exist.
 	NoRoutine
@@ -37,10 +37,12 @@ func (d Database) RefuseWrite(s *Scope, reason error) error {
 
 // Observe looks at the result of a statement that ran under s, and returns the error for the application.
 func (d Database) Observe(s *Scope, err error) error {
-	if err != nil && d.Classify(err) == ReadOnly {
+	switch d.Classify(err) {
+	case ReadOnly, Ending:
 		return d.RefuseWrite(s, err)
+	default:
+		return err
 	}
-	return err
 }
 
 // Join is a joined SQL transaction, from its begin to its prepare or rollback.

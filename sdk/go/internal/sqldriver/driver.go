@@ -33,9 +33,10 @@ type Session interface {
 	driver.Validator
 	// BeginBranch begins an SQL transaction that Branch.Join will join.
 	BeginBranch(ctx context.Context, s *scope.Scope, participant string, options driver.TxOptions) (Branch, error)
-	// ForbidWrites makes the server refuse writes until restore is called. If inTransaction, the application's read-only
-	// SQL transaction is running, and goes on afterwards.
-	ForbidWrites(ctx context.Context, inTransaction bool) (restore func() error, err error)
+	// BeginReadOnly begins an SQL transaction that no statement can write in or leave, if CheckText has let it pass.
+	BeginReadOnly(ctx context.Context, isolation driver.IsolationLevel) (driver.Tx, error)
+	// CheckText refuses SQL against which the server cannot protect a joined or a read-only SQL transaction.
+	CheckText(texts ...string) error
 	// Idle reports whether the server has said that no SQL transaction is running.
 	Idle() bool
 	// WatchRows returns rows that call closed when they are closed, with the error that ended them.

@@ -2,6 +2,7 @@ package sqldriver
 
 import (
 	"context"
+	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -16,44 +17,55 @@ var (
 
 // guard makes sure that the next statement cannot commit a write by itself. The caller passes the statement's result to
 // finish, which is nil if the statement has nothing to do with a distributed transaction.
-func (c *conn) guard(ctx context.Context) (finish func(error) error, err error) {
+func (c *conn) guard(ctx context.Context, text string) (finish func(error) error, err error) {
 	s := scope.From(ctx)
 	switch tx := c.tx.(type) {
 	case *joinedTx:
-		if c.Idle() {
-			return nil, c.database.RefuseWrite(tx.join.Scope, errEnded)
-		}
-		return tx.join.Observe, nil
+		return tx.join.Observe, c.check(tx.join.Scope, text)
 	case *plainTx:
 		if tx.scope != nil {
-			s = tx.scope
+			return func(err error) error { return c.database.Observe(tx.scope, err) }, c.check(tx.scope, text)
 		}
-		switch {
-		case s == nil:
-			return nil, nil
-		case !tx.readOnly:
+		if s != nil {
 			return nil, c.database.RefuseWrite(s, errLocal)
-		case c.Idle():
-			return nil, c.database.RefuseWrite(s, errEnded)
 		}
 	}
 	if s == nil {
 		return nil, nil
 	}
-	restore, err := c.ForbidWrites(ctx, c.tx != nil)
+	if err := c.check(s, text); err != nil {
+		return nil, err
+	}
+	// The end runs under this context, and a reader may cancel its own before it closes the rows.
+	tx, err := c.BeginReadOnly(context.WithoutCancel(ctx), driver.IsolationLevel(sql.LevelDefault))
 	if err != nil {
 		return nil, err
 	}
 	return func(err error) error {
-		if restore() != nil {
+		// On PostgreSQL a rollback would undo a SET.
+		end := tx.Commit
+		if err != nil {
+			end = tx.Rollback
+		}
+		if end() != nil {
 			c.Close()
 		}
 		return c.database.Observe(s, err)
 	}, nil
 }
 
-func (c *conn) exec(ctx context.Context, run func() (driver.Result, error)) (driver.Result, error) {
-	finish, err := c.guard(ctx)
+func (c *conn) check(s *scope.Scope, text string) error {
+	if c.tx != nil && c.Idle() {
+		return c.database.RefuseWrite(s, errEnded)
+	}
+	if err := c.CheckText(text); err != nil {
+		return c.database.RefuseWrite(s, err)
+	}
+	return nil
+}
+
+func (c *conn) exec(ctx context.Context, text string, run func() (driver.Result, error)) (driver.Result, error) {
+	finish, err := c.guard(ctx, text)
 	if err != nil {
 		return nil, err
 	}
@@ -64,8 +76,8 @@ func (c *conn) exec(ctx context.Context, run func() (driver.Result, error)) (dri
 	return result, err
 }
 
-func (c *conn) query(ctx context.Context, run func() (driver.Rows, error)) (driver.Rows, error) {
-	finish, err := c.guard(ctx)
+func (c *conn) query(ctx context.Context, text string, run func() (driver.Rows, error)) (driver.Rows, error) {
+	finish, err := c.guard(ctx, text)
 	if err != nil {
 		return nil, err
 	}
@@ -81,11 +93,11 @@ func (c *conn) query(ctx context.Context, run func() (driver.Rows, error)) (driv
 }
 
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, func() (driver.Result, error) { return c.Session.ExecContext(ctx, query, args) })
+	return c.exec(ctx, query, func() (driver.Result, error) { return c.Session.ExecContext(ctx, query, args) })
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, func() (driver.Rows, error) { return c.Session.QueryContext(ctx, query, args) })
+	return c.query(ctx, query, func() (driver.Rows, error) { return c.Session.QueryContext(ctx, query, args) })
 }
 
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
@@ -98,7 +110,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 		prepared.Close()
 		return nil, fmt.Errorf("unanimo: the statements of the driver, %T, take no context: upgrade it", prepared)
 	}
-	return stmt{inner, c}, nil
+	return stmt{inner, c, query}, nil
 }
 
 type contextStmt interface {
@@ -110,12 +122,13 @@ type contextStmt interface {
 type stmt struct {
 	contextStmt
 	conn *conn
+	text string
 }
 
 func (s stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	return s.conn.exec(ctx, func() (driver.Result, error) { return s.contextStmt.ExecContext(ctx, args) })
+	return s.conn.exec(ctx, s.text, func() (driver.Result, error) { return s.contextStmt.ExecContext(ctx, args) })
 }
 
 func (s stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, func() (driver.Rows, error) { return s.contextStmt.QueryContext(ctx, args) })
+	return s.conn.query(ctx, s.text, func() (driver.Rows, error) { return s.contextStmt.QueryContext(ctx, args) })
 }

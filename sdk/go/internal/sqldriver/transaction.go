@@ -17,15 +17,21 @@ type conn struct {
 }
 
 func (c *conn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
+	var inner driver.Tx
+	var err error
 	s := scope.From(ctx)
-	if s != nil && !options.ReadOnly {
+	switch {
+	case s == nil:
+		inner, err = c.Session.BeginTx(ctx, options)
+	case options.ReadOnly:
+		inner, err = c.BeginReadOnly(ctx, options.Isolation)
+	default:
 		return c.join(ctx, s, options)
 	}
-	inner, err := c.Session.BeginTx(ctx, options)
 	if err != nil {
 		return nil, err
 	}
-	c.tx = &plainTx{inner, c, s, options.ReadOnly}
+	c.tx = &plainTx{inner, c, s}
 	return c.tx, nil
 }
 
@@ -49,10 +55,9 @@ func (c *conn) join(ctx context.Context, s *scope.Scope, options driver.TxOption
 
 // plainTx is an SQL transaction that has not joined. If it has a scope, it is read-only.
 type plainTx struct {
-	inner    driver.Tx
-	conn     *conn
-	scope    *scope.Scope
-	readOnly bool
+	inner driver.Tx
+	conn  *conn
+	scope *scope.Scope
 }
 
 func (t *plainTx) Commit() error {
