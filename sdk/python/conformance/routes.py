@@ -32,7 +32,7 @@ class Routes:
             case ["rows", row]:
                 return {"n": await self._read(row)}, 200
             case ["work"]:
-                return {}, await self._work(body["how"], body.get("id", ""))
+                return {}, await self._work(body)
             case ["relay"]:
                 return {}, await self._relay(headers, body)
             case ["initiate"]:
@@ -43,7 +43,8 @@ class Routes:
             case _:
                 return {}, 404
 
-    async def _work(self, how: str, row: str) -> int:
+    async def _work(self, work: Body) -> int:
+        how, row = work["how"], work.get("id", "")
         match how:
             case "nothing":
                 pass
@@ -61,11 +62,13 @@ class Routes:
                         await _attempt(handle.insert(f"{row}-2"))
                         await _attempt(handle.commit())
             case _:
-                await self._insert(how, row)
-        return 500 if how == "fail-after" else 200
+                await self._insert(how, row, work.get("sql", ""))
+        return {"fail-after": 500, "redirect": 303}.get(how, 200)
 
-    async def _insert(self, how: str, row: str) -> None:
+    async def _insert(self, how: str, row: str, sql: str) -> None:
         async with self._store.borrow() as handle:
+            if how == "sql-before":
+                await handle.configure(sql)
             async with handle.block():
                 await handle.insert(row)
                 match how:
@@ -79,7 +82,14 @@ class Routes:
                         handle.on_commit(partial(self._hooks.append, row))
                     case "send":
                         await handle.send(topic="conform", key=row, type="made", payload=row.encode())
-                    case "insert" | "fail-after" | "late" | "autocommit" | "executor":
+                    case "sql-inside":
+                        await _attempt(handle.execute(sql))
+                    case "outside":
+                        with unanimo.outside():
+                            await _attempt(handle.execute("insert into conform_rows values (%s, 1)", f"{row}-outside"))
+                    case "insert" | "cache" | "fail-after" | "redirect":
+                        pass
+                    case "late" | "autocommit" | "executor" | "sql" | "sql-before" | "sql-reading":
                         pass
                     case _:
                         raise ValueError(f"unknown work: {how}")
@@ -89,6 +99,17 @@ class Routes:
             await _attempt(self._insert_alone(f"{row}-2"))
         elif how == "executor":
             await self._runtime.elsewhere(_attempt(self._insert_alone(f"{row}-2")))
+        elif how == "sql":
+            await _attempt(self._execute_alone(sql))
+        elif how == "sql-reading":
+            async with self._store.borrow() as handle, handle.reading():
+                await _attempt(handle.execute(sql))
+                await handle.execute("select 1")
+
+    async def _execute_alone(self, sql: str) -> None:
+        async with self._store.borrow() as handle:
+            await handle.execute(sql)
+            await handle.commit()
 
     async def _insert_alone(self, row: str) -> None:
         async with self._store.borrow() as handle:
@@ -103,7 +124,7 @@ class Routes:
         copied = {name: value for name, value in headers.items() if name.lower().startswith("unanimo-")}
         for call in body.get("calls") or []:
             await _attempt(self._runtime.post(call["url"], call["body"], copied if call.get("plain") else None))
-        return await self._work(work["how"], work.get("id", "")) if (work := body.get("work")) else 200
+        return await self._work(work) if (work := body.get("work")) else 200
 
     async def _initiate(self, headers: Mapping[str, str], body: Body, transaction: unanimo.Transaction) -> object:
         await self._relay(headers, body)

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 from wsgiref.types import StartResponse, WSGIEnvironment
 
@@ -32,9 +33,12 @@ def serve_wsgi(handler: Callable[[], object], headers: dict[str, str], status: i
     return httpx.Client(transport=transport).post("http://127.0.0.1/", headers=headers)
 
 
-def serve_asgi(handler: Callable[[], object], headers: dict[str, str], status: int = 200) -> httpx.Response:
+def serve_asgi(
+    handler: Callable[[], object], headers: dict[str, str], status: int = 200, layers: int = 1
+) -> httpx.Response:
     app = FastAPI()
-    app.add_middleware(unanimo.Middleware, cluster="shop")
+    for _ in range(layers):
+        app.add_middleware(unanimo.Middleware, cluster="shop")
 
     @app.post("/", status_code=status)
     def route() -> None:
@@ -44,7 +48,7 @@ def serve_asgi(handler: Callable[[], object], headers: dict[str, str], status: i
     return asyncio.run(client.post("http://127.0.0.1/", headers=headers))
 
 
-@pytest.fixture(params=[serve_wsgi, serve_asgi])
+@pytest.fixture(params=[serve_wsgi, serve_asgi, partial(serve_asgi, layers=2)])
 def serve(request: pytest.FixtureRequest) -> Any:
     return request.param
 

@@ -1,8 +1,8 @@
 """The table `conform_rows`, through each driver and ORM."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Protocol, override
 
 POOL_SIZE = 16
@@ -14,7 +14,7 @@ class Handle(ABC):
     @abstractmethod
     def block(self) -> AbstractAsyncContextManager[None]: ...
     @abstractmethod
-    async def execute(self, statement: str, row: str) -> Any: ...
+    async def execute(self, statement: str, *values: str) -> Any: ...
     @abstractmethod
     async def read(self, row: str) -> int | None: ...
     @abstractmethod
@@ -31,6 +31,16 @@ class Handle(ABC):
     async def send(self, **message: Any) -> None: ...
     @abstractmethod
     def on_commit(self, hook: Callable[[], None]) -> None: ...
+
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[None]:
+        """An SQL transaction of the stack's own, which the SDK makes read-only. Most begin with the first statement."""
+        yield
+        await self.commit()
+
+    async def configure(self, statement: str) -> None:
+        """Runs a statement before a block, which takes the same connection."""
+        await self.execute(statement)
 
 
 class Store(Protocol):

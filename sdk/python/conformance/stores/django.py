@@ -66,9 +66,15 @@ class Django(Handle):
             yield
 
     @override
-    async def execute(self, statement: str, row: str) -> None:
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[None]:
+        with transaction.atomic():
+            yield
+
+    @override
+    async def execute(self, statement: str, *values: str) -> None:
         with connection.cursor() as cursor:
-            cursor.execute(statement, [row])
+            cursor.execute(statement, values or None)
 
     @override
     async def read(self, row: str) -> int | None:

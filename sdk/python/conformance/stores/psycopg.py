@@ -48,8 +48,14 @@ class _Handle(DriverHandle):
             yield
 
     @override
-    async def execute(self, statement: str, row: str) -> Any:
-        cursor = self.connection.execute(statement, [row])
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[None]:
+        with self.connection.transaction():
+            yield
+
+    @override
+    async def execute(self, statement: str, *values: str) -> Any:
+        cursor = self.connection.execute(statement, values or None)
         return cursor.description and cursor.fetchone()
 
     @override
@@ -77,8 +83,8 @@ class _AsyncHandle(DriverHandle):
             yield
 
     @override
-    async def execute(self, statement: str, row: str) -> Any:
-        cursor = await self.connection.execute(statement, [row])
+    async def execute(self, statement: str, *values: str) -> Any:
+        cursor = await self.connection.execute(statement, values or None)
         return cursor.description and await cursor.fetchone()
 
     @override

@@ -52,9 +52,18 @@ class _Handle(DriverHandle):
             yield
 
     @override
-    async def execute(self, statement: str, row: str) -> Any:
+    @asynccontextmanager
+    async def reading(self) -> AsyncIterator[None]:
+        self.connection.begin()
+        try:
+            yield
+        finally:
+            self.connection.commit()
+
+    @override
+    async def execute(self, statement: str, *values: str) -> Any:
         with self.connection.cursor() as cursor:
-            cursor.execute(statement, [row])
+            cursor.execute(statement, values or None)
             return cursor.fetchone()
 
     @override

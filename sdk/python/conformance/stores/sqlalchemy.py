@@ -62,9 +62,15 @@ class _SessionHandle(Handle):
         return step(self.session)
 
     @override
-    async def execute(self, statement: str, row: str) -> None:
+    async def execute(self, statement: str, *values: str) -> None:
         await self.run(Session.flush)
-        await self.run(lambda session: session.connection().exec_driver_sql(statement, (row,)))
+        await self.run(lambda session: session.connection().exec_driver_sql(statement, values or None))
+
+    @override
+    async def configure(self, statement: str) -> None:
+        # A block has a session of its own.
+        await self.execute(statement)
+        await self.commit()
 
     @override
     async def read(self, row: str) -> int | None:

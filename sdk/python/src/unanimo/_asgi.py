@@ -13,6 +13,7 @@ type Send = Callable[[Message], Awaitable[None]]
 
 _REQUEST_HEADERS = {name.encode() for name in _wire.REQUEST_HEADERS}
 _BRANCH = _wire.BRANCH.encode()
+_SERVED = "unanimo.served"
 
 
 class Middleware:
@@ -27,6 +28,11 @@ class Middleware:
         if request["type"] != "http":
             await self._app(request, receive, send)
             return
+        if _SERVED in request:
+            # An outer middleware, such as that of the app that has mounted this one, has taken the headers.
+            await self._app(request, receive, send)
+            return
+        request[_SERVED] = True
         try:
             scope = _serving.open_scope(_take_headers(request), self._cluster)
         except ValueError as error:

@@ -16,6 +16,11 @@ NO_AGENT = "no agent has ever served this database: start one with `unanimo agen
 ENDED = "the block has committed, rolled back or swallowed an SQL error: let errors and the end of the block do that"
 ALREADY_OPEN = "the connection is in another SQL transaction: commit or roll that back first, and do not nest blocks"
 _STRAY_WRITE = "a write outside of the joined transaction was refused: move it into a block, or into unanimo.outside()"
+_FOREIGN = "code outside of the transaction has used the connection of an open block: give that code another one"
+_ESCAPE = (
+    "this SQL could commit by itself: do not make a transaction writable, chain it, or end it among other statements, "
+    "and run CALL and DO in a block"
+)
 
 
 def install() -> None:
@@ -42,6 +47,17 @@ def report_stray_write(error: Exception, block: Block | None) -> None:
     if scope := block.scope if block else current.get():
         scope.fail(Failure("failed", ENDED, block.participant) if block else Failure("failed", _STRAY_WRITE))
         error.add_note(f"unanimo: {ENDED if block else _STRAY_WRITE}")
+
+
+def check_owner(block: Block) -> None:
+    """A statement of another request, or within `outside`, would share the outcome of the block."""
+    if current.get() is not block.scope:
+        raise block.fail(_FOREIGN)
+
+
+def refuse_escape(block: Block | None) -> None:
+    if scope := block.scope if block else current.get():
+        raise scope.fail(Failure("failed", _ESCAPE))
 
 
 def report_conflict(message: object, block: Block | None) -> None:

@@ -5,7 +5,8 @@ such generators, too, so both kinds of connection share them.
 
 Within a scope the guard makes every SQL transaction but the joined one read-only: `BEGIN` gets `READ ONLY`, and a
 connection in autocommit gets `default_transaction_read_only` until its next statement outside of a scope. That also
-catches a flush after the prepare, so the connection is left idle instead of in a read-only transaction.
+catches a flush after the prepare, so the connection is left idle instead of in a read-only transaction. SQL that
+could undo this is refused by its text.
 """
 
 from collections.abc import AsyncIterator, Iterator
@@ -15,10 +16,11 @@ from enum import Enum, auto
 from typing import Any, overload
 
 from psycopg import AsyncConnection, AsyncCursor, BaseConnection, Connection, Cursor, Error, errors, generators, sql
+from psycopg._cursor_base import BaseCursor
 from psycopg.abc import PQGen
 from psycopg.pq import ExecStatus, TransactionStatus
 
-from . import _guards, _outbox
+from . import _guards, _outbox, _statements
 from ._errors import UsageError
 from ._scope import Block, current
 
@@ -137,8 +139,8 @@ def _reserved(connection: AnyConnection, block: Block) -> Iterator[None]:
 def _join(connection: AnyConnection, block: Block) -> PQGen[str]:
     join = sql.SQL("select unanimo_join({}, {})").format(str(block.scope.remaining()), block.participant)
     try:
-        # Reads before the block have left a read-only transaction.
-        yield from connection._rollback_gen()
+        # Reads before the block have left a read-only transaction. A rollback would undo its settings.
+        yield from connection._commit_gen()
         _state(connection).mode = _Mode.JOINED
         return (yield from _execute(connection, _begin_writing(connection) + b"; " + join.as_bytes(connection)))
     except errors.UndefinedFunction as error:
@@ -205,6 +207,7 @@ async def asend(connection: AsyncConnection[Any], message: _outbox.Message) -> N
 
 _plain_begin = BaseConnection._get_tx_start_command
 _plain_start_query = BaseConnection._start_query
+_plain_convert_query = BaseCursor._convert_query
 _plain_wait = Connection.wait
 _plain_async_wait = AsyncConnection.wait
 
@@ -226,6 +229,8 @@ def _begin(connection: AnyConnection) -> bytes:
 
 def _start_query(connection: AnyConnection) -> PQGen[None]:
     state, status = _state(connection), connection.pgconn.transaction_status
+    if state.block:
+        _guards.check_owner(state.block)
     if status in _OPEN and state.mode is _Mode.LOCAL:
         _guards.refuse_open_transaction()
     elif status == TransactionStatus.IDLE and connection.autocommit:
@@ -235,6 +240,15 @@ def _start_query(connection: AnyConnection) -> PQGen[None]:
         elif state.changed_default and not restricted:
             yield from _set_default(connection, read_only=False)
     yield from _plain_start_query(connection)
+
+
+def _convert_query(cursor: BaseCursor[Any, Any], *args: Any, **kwargs: Any) -> Any:
+    query, connection = _plain_convert_query(cursor, *args, **kwargs), cursor._conn
+    if _guards.restricted(block := _state(connection).block):
+        is_open = block or connection._num_transactions or not connection.autocommit
+        if _statements.escapes(query.query, in_autocommit=not is_open):
+            _guards.refuse_escape(block)
+    return query
 
 
 def _set_default(connection: AnyConnection, *, read_only: bool) -> PQGen[None]:
@@ -249,7 +263,7 @@ def _set_default(connection: AnyConnection, *, read_only: bool) -> PQGen[None]:
 def _observe(connection: AnyConnection, error: Error) -> None:
     """Sees every error before the application can swallow it."""
     block = _state(connection).block
-    if isinstance(error, errors.ReadOnlySqlTransaction):
+    if isinstance(error, errors.ReadOnlySqlTransaction | errors.InvalidTransactionTermination):
         _guards.report_stray_write(error, block)
     elif error.sqlstate in _CONFLICTS:
         _guards.report_conflict(error.diag.message_primary, block)
@@ -275,5 +289,6 @@ async def _async_wait(connection: AsyncConnection[Any], *args: Any, **kwargs: An
 
 setattr(BaseConnection, "_get_tx_start_command", _begin)
 setattr(BaseConnection, "_start_query", _start_query)
+setattr(BaseCursor, "_convert_query", _convert_query)
 setattr(Connection, "wait", _wait)
 setattr(AsyncConnection, "wait", _async_wait)

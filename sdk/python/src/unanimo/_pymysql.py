@@ -1,11 +1,12 @@
 """Joins with PyMySQL, on MySQL and MariaDB, and guards its connections.
 
-Within a scope the guard makes a session read-only before any statement that is not in the joined transaction. The
-session stays so until its next statement outside of a scope, or its next block.
+Within a scope the guard runs every statement that is not in the joined transaction in a read-only XA transaction, which
+neither DDL nor a procedure can leave. That stands in for the application's SQL transaction, and ends where it would.
 """
 
+import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -21,9 +22,11 @@ _NO_SUCH_PROCEDURE = 1305
 _FORBIDDEN_IN_BRANCH = 1399
 _WORK_OUTSIDE_OF_BRANCH = 1400
 _WRITE_WHILE_READ_ONLY = 1792
-_IN_TRANSACTION = 0x0001
-_IN_READ_ONLY_TRANSACTION = 0x2000
+_IN_TRANSACTION = 1568
 _XID_FORMAT = 30062
+_LEAVE = ("call unanimo_leave()", "rollback")
+_BEGIN = re.compile(r"\s*(begin(\s+work)?|start\s+transaction\b[\w\s,]*)[\s;]*", re.IGNORECASE)
+_END = re.compile(r"\s*(commit|rollback)(\s+work)?[\s;]*", re.IGNORECASE)
 
 
 @dataclass
@@ -32,7 +35,9 @@ class _Session:
 
     socket: object
     block: Block | None = None
-    read_only: bool = False
+    # The XID of the guard's open transaction, and whether the application has asked for it with `begin`.
+    reading: str | None = None
+    begun: bool = False
 
 
 def _session(connection: Any) -> _Session:
@@ -78,10 +83,7 @@ def joined(connection: Connection[Any], block: Block) -> Iterator[None]:
     ticket = f"{context.transaction}.{secrets.token_hex(6)}.{context.remaining_ms}"
     xid = f"{_list(connection, ticket, f'{context.cluster}/{block.participant}')}, {_XID_FORMAT}"
     with _explained(block):
-        if session.read_only:
-            # Reads before the block may have left a read-only transaction.
-            connection.rollback()
-            _set_access(connection, read_only=False)
+        _end_reading(connection)
         _plain_query(connection, f"xa start {xid}")
     session.block = block
     try:
@@ -94,20 +96,25 @@ def joined(connection: Connection[Any], block: Block) -> Iterator[None]:
             _plain_query(connection, f"xa prepare {xid}")
     except BaseException:
         session.block = None
-        with suppress(MySQLError):
-            _plain_query(connection, f"xa end {xid}")
-        _leave(connection, f"xa rollback {xid}")
+        _roll_back(connection, xid, *_LEAVE)
         raise
     session.block = None
     block.prepared(ticket)
-    _leave(connection)
+    _run_or_close(connection, *_LEAVE)
 
 
-def _leave(connection: Any, *first: str) -> None:
+def _roll_back(connection: Connection[Any], xid: str, *then: str) -> None:
+    # After a deadlock the XA transaction has ended already.
+    with suppress(MySQLError):
+        _plain_query(connection, f"xa end {xid}")
+    _run_or_close(connection, f"xa rollback {xid}", *then)
+
+
+def _run_or_close(connection: Any, *statements: str) -> None:
     left = False
     try:
         with suppress(MySQLError):
-            for statement in (*first, "call unanimo_leave()", "rollback"):
+            for statement in statements:
                 _plain_query(connection, statement)
             left = True
     finally:
@@ -138,33 +145,84 @@ def send(connection: Connection[Any], message: _outbox.Message) -> None:
 # The guard. PyMySQL has no public hook for errors, so pyproject.toml pins its minor version.
 
 _plain_query = Connection.query
+_plain_next_result = Connection.next_result
 _plain_begin = Connection.begin
 _plain_read_packet = vars(Connection)["_read_packet"]
 
 
-def _set_access(connection: Any, *, read_only: bool) -> None:
-    _plain_query(connection, f"set session transaction read {'only' if read_only else 'write'}")
-    # The setting does not reach a transaction that is open.
-    if read_only and connection.server_status & (_IN_TRANSACTION | _IN_READ_ONLY_TRANSACTION) == _IN_TRANSACTION:
-        _plain_query(connection, "set session transaction read write")
-        _guards.refuse_open_transaction()
-    _session(connection).read_only = read_only
-
-
-def _guard(connection: Connection[Any]) -> None:
+def _begin_reading(connection: Connection[Any], *, begun: bool) -> None:
+    xid = f"'{secrets.token_hex(16)}'"
+    try:
+        _plain_query(connection, "set transaction read only")
+        _plain_query(connection, f"xa start {xid}")
+    except MySQLError as error:
+        if error.args[0] in (_IN_TRANSACTION, _WORK_OUTSIDE_OF_BRANCH):
+            _guards.refuse_open_transaction()
+        raise
     session = _session(connection)
-    if session.block is None and session.read_only != _guards.restricted(None):
-        _set_access(connection, read_only=not session.read_only)
+    session.reading, session.begun = xid, begun
+
+
+def _end_reading(connection: Connection[Any]) -> None:
+    session = _session(connection)
+    xid, session.reading = session.reading, None
+    if xid:
+        _roll_back(connection, xid)
+
+
+def _end_statement(connection: Any) -> None:
+    """In autocommit the guard's transaction ends with the statement's last result, or else before the next one."""
+    session, result = _session(connection), connection._result
+    if session.reading and not _lasts(connection) and not (result and (result.has_next or result.unbuffered_active)):
+        _end_reading(connection)
+        connection._result = result
+
+
+def _lasts(connection: Connection[Any]) -> bool:
+    return _session(connection).begun or not connection.get_autocommit()
 
 
 def _query(connection: Connection[Any], sql: Any, unbuffered: bool = False) -> Any:
-    _guard(connection)
-    return _plain_query(connection, sql, unbuffered)
+    if block := _session(connection).block:
+        _guards.check_owner(block)
+        return _plain_query(connection, sql, unbuffered)
+    text = sql if isinstance(sql, str) else ""
+    if not _guards.restricted(None) or _END.fullmatch(text):
+        _end_reading(connection)
+        return _plain_query(connection, sql, unbuffered)
+    if _BEGIN.fullmatch(text):
+        _begin(connection)
+        return 0
+    if not (_session(connection).reading and _lasts(connection)):
+        _end_reading(connection)
+        _begin_reading(connection, begun=False)
+    try:
+        return _plain_query(connection, sql, unbuffered)
+    finally:
+        _end_statement(connection)
+
+
+def _next_result(connection: Connection[Any], unbuffered: bool = False) -> Any:
+    try:
+        return _plain_next_result(connection, unbuffered)
+    finally:
+        _end_statement(connection)
 
 
 def _begin(connection: Connection[Any]) -> None:
-    _guard(connection)
-    _plain_begin(connection)
+    _end_reading(connection)
+    if _guards.restricted(None) and not _session(connection).block:
+        _begin_reading(connection, begun=True)
+    else:
+        _plain_begin(connection)
+
+
+def _after_reading(plain: Callable[[Connection[Any]], None]) -> Callable[[Connection[Any]], None]:
+    def method(connection: Connection[Any]) -> None:
+        _end_reading(connection)
+        plain(connection)
+
+    return method
 
 
 def _read_packet(connection: Connection[Any], *args: Any, **kwargs: Any) -> Any:
@@ -173,7 +231,7 @@ def _read_packet(connection: Connection[Any], *args: Any, **kwargs: Any) -> Any:
         return _plain_read_packet(connection, *args, **kwargs)
     except MySQLError as error:
         code, block = next(iter(error.args), None), _session(connection).block
-        if code == _WRITE_WHILE_READ_ONLY:
+        if code == _WRITE_WHILE_READ_ONLY or (code == _FORBIDDEN_IN_BRANCH and _session(connection).reading):
             _guards.report_stray_write(error, block)
         elif code in _CONFLICTS:
             _guards.report_conflict(error.args[-1], block)
@@ -183,5 +241,8 @@ def _read_packet(connection: Connection[Any], *args: Any, **kwargs: Any) -> Any:
 
 
 setattr(Connection, "query", _query)
+setattr(Connection, "next_result", _next_result)
 setattr(Connection, "begin", _begin)
+for _name in ("commit", "rollback", "_send_autocommit_mode"):
+    setattr(Connection, _name, _after_reading(getattr(Connection, _name)))
 setattr(Connection, "_read_packet", _read_packet)
