@@ -7,6 +7,7 @@ import type { Open } from "./store.ts";
 interface Work {
   how: string;
   id: string;
+  sql?: string;
 }
 
 interface Plan {
@@ -19,7 +20,7 @@ class Thrown extends Error {}
 
 const { open }: { open: Open } = await import(`./stores/${process.argv[2]}.ts`);
 const { CONFORM_DATABASE = "", CONFORM_PARTICIPANT = "", CONFORM_PORT } = process.env;
-const { pool, block } = open(CONFORM_DATABASE, CONFORM_PARTICIPANT);
+const { pool, block, reading } = open(CONFORM_DATABASE, CONFORM_PARTICIPANT);
 const client = new unanimo.Client();
 
 async function attempt(action: () => Promise<unknown>): Promise<void> {
@@ -28,7 +29,7 @@ async function attempt(action: () => Promise<unknown>): Promise<void> {
   } catch {}
 }
 
-async function work({ how, id }: Work): Promise<unknown> {
+async function work({ how, id, sql = "" }: Work): Promise<unknown> {
   const insertAnd = (more: Parameters<typeof block>[0] = async () => {}) =>
     block(async (handle, send) => {
       await handle.insert(id);
@@ -37,14 +38,16 @@ async function work({ how, id }: Work): Promise<unknown> {
   const insertWithoutBlock = () =>
     attempt(async () => {
       await pool.insert(`${id}-2`);
-      await pool.end("commit");
+      await pool.execute("commit");
     });
 
   switch (how) {
     case "insert":
     case "fail-after":
-    // None of these stacks lets a block register a commit hook.
+    case "redirect":
+    // None of these stacks lets a block register a commit hook, or use a cache.
     case "hook":
+    case "cache":
       return insertAnd();
     case "add":
       return block((handle) => handle.increment(id));
@@ -58,9 +61,9 @@ async function work({ how, id }: Work): Promise<unknown> {
     case "rollback":
       return attempt(() =>
         insertAnd(async (handle) => {
-          await attempt(() => handle.end(how));
+          await attempt(() => handle.execute(how));
           await attempt(() => handle.insert(`${id}-2`));
-          await attempt(() => handle.end("commit"));
+          await attempt(() => handle.execute("commit"));
         }),
       );
     case "autocommit":
@@ -69,6 +72,22 @@ async function work({ how, id }: Work): Promise<unknown> {
     case "executor":
       await insertAnd();
       return new Promise((resolve) => setImmediate(() => resolve(insertWithoutBlock())));
+    case "sql":
+      await insertAnd();
+      return attempt(() => pool.execute(sql));
+    case "sql-before":
+      await pool.execute(sql);
+      return insertAnd();
+    case "outside":
+      return insertAnd(() => attempt(() => unanimo.outside(() => pool.insert(`${id}-outside`))));
+    case "sql-reading":
+      await insertAnd();
+      return reading(async (handle) => {
+        await attempt(() => handle.execute(sql));
+        await handle.select(id);
+      });
+    case "sql-inside":
+      return insertAnd((handle) => attempt(() => handle.execute(sql)));
     case "late": {
       let kept = pool;
       await insertAnd(async (handle) => {
@@ -113,7 +132,7 @@ async function outcome(transaction: Promise<unanimo.Committed>): Promise<object>
   }
 }
 
-const status = (done?: Work) => (done?.how === "fail-after" ? 500 : 200);
+const status = (done?: Work) => ({ "fail-after": 500, redirect: 303 })[done?.how ?? ""] ?? 200;
 
 const app = express();
 app.use(unanimo.middleware(), express.json());

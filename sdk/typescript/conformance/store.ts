@@ -11,12 +11,14 @@ export interface Handle {
   increment(id: string): Promise<unknown>;
   /** Inserts the row with `n` = 2, in plain SQL. */
   insertRaw(id: string): Promise<unknown>;
-  end(statement: "commit" | "rollback"): Promise<unknown>;
+  execute(statement: string): Promise<unknown>;
 }
 
 export interface Store {
   pool: Handle;
   block(work: (handle: Handle, send: (message: Message) => Promise<void>) => Promise<unknown>): Promise<unknown>;
+  /** Runs `work` in a read-only transaction. */
+  reading(work: (handle: Handle) => Promise<unknown>): Promise<unknown>;
 }
 
 export type Open = (url: string, participant: string) => Store;

@@ -34,8 +34,9 @@ export function createPool({ participant, ...options }: PoolOptions): Pool {
   async function getConnection(): Promise<mysql.PoolConnection> {
     const scope = Scope.current();
     // The events of a new socket would otherwise run in this scope for as long as the connection lives.
-    const connection = await outside(() => pool.getConnection());
-    return scope ? leased(connection, scope, participant) : local(connection, participant);
+    const checkout = outside(() => pool.getConnection());
+    if (!scope) return local(await checkout, participant);
+    return leased(await scope.track(participant, checkout), scope, participant);
   }
 
   async function borrow<T>(work: (connection: mysql.PoolConnection) => Promise<T>): Promise<T> {
@@ -49,10 +50,12 @@ export function createPool({ participant, ...options }: PoolOptions): Pool {
 
   const single =
     (method: "query" | "execute") =>
-    (...args: unknown[]) =>
-      Scope.current()
-        ? borrow((connection) => Reflect.apply(connection[method], connection, args))
-        : Reflect.apply(pool[method], pool, args);
+    (...args: unknown[]) => {
+      const scope = Scope.current();
+      if (!scope) return Reflect.apply(pool[method], pool, args);
+      const result = borrow((connection) => Reflect.apply(connection[method], connection, args));
+      return scope.track(participant, result);
+    };
 
   const transaction: Pool["transaction"] = (work) =>
     borrow(async (connection) => {
@@ -143,8 +146,6 @@ function leased(connection: mysql.PoolConnection, scope: Scope, participant: str
 
 class Xa implements Dialect {
   readonly syntax = "mysql";
-  readonly readOnly = ["set session transaction read only", "set session transaction read write"] as const;
-  readonly commitsImplicitly = true;
   readonly joinsAfterBegin = false;
   closed = false;
   readonly #connection: mysql.PoolConnection;
@@ -158,6 +159,17 @@ class Xa implements Dialect {
   async execute(text: string): Promise<unknown> {
     // On a closed connection the lease's next statement fails, with a better text than the driver's.
     return this.closed ? undefined : this.#connection.query(text);
+  }
+
+  /** DDL and procedures can leave an ordinary read-only transaction, but not an XA transaction. */
+  async beginReading(): Promise<void> {
+    this.#xid = `'${randomBytes(16).toString("hex")}'`;
+    await this.execute("set transaction read only");
+    await this.execute(`xa start ${this.#xid}`);
+  }
+
+  endReading(): Promise<void> {
+    return this.#rollBack();
   }
 
   async join(context: Context, participant: string): Promise<void> {
@@ -177,9 +189,7 @@ class Xa implements Dialect {
   }
 
   async giveUp(): Promise<void> {
-    // After a deadlock, or a prepare that has failed, the branch has ended already.
-    await this.execute(`xa end ${this.#xid}`).catch(() => undefined);
-    await this.execute(`xa rollback ${this.#xid}`);
+    await this.#rollBack();
     await this.#leave("rollback");
   }
 
@@ -207,6 +217,12 @@ class Xa implements Dialect {
 
   emptyResult(): unknown {
     return [{ affectedRows: 0, insertId: 0, fieldCount: 0, info: "", warningStatus: 0, changedRows: 0 }, undefined];
+  }
+
+  async #rollBack(): Promise<void> {
+    // After a deadlock, or a prepare that has failed, the branch has ended already.
+    await this.execute(`xa end ${this.#xid}`).catch(() => undefined);
+    await this.execute(`xa rollback ${this.#xid}`);
   }
 
   async #leave(ending: string): Promise<void> {

@@ -41,11 +41,12 @@ export class Pool extends pg.Pool {
       if (scope) lend(client, scope, this.participant);
       return client;
     });
-    if (!callback) return checkout;
-    checkout.then(
+    if (!callback) return scope?.track(this.participant, checkout) ?? checkout;
+    const called = checkout.then(
       (client) => callback(undefined, client, client.release),
       (error: Error) => callback(error, undefined, () => {}),
     );
+    void scope?.track(this.participant, called);
     return undefined;
   }
 
@@ -124,8 +125,6 @@ function lend(client: pg.PoolClient, scope: Scope, participant: string): void {
 
 class Postgres implements Dialect {
   readonly syntax = "postgres";
-  readonly readOnly = ["begin read only", "commit"] as const;
-  readonly commitsImplicitly = false;
   readonly joinsAfterBegin = true;
   broken = false;
   readonly execute: Send;
@@ -135,6 +134,14 @@ class Postgres implements Dialect {
   constructor(execute: Send, close: () => void) {
     this.execute = execute;
     this.#close = close;
+  }
+
+  async beginReading(): Promise<void> {
+    await this.execute("begin read only");
+  }
+
+  async endReading(): Promise<void> {
+    await this.execute("commit");
   }
 
   async join(context: Context, participant: string): Promise<void> {
@@ -165,6 +172,8 @@ class Postgres implements Dialect {
         return "busy";
       case "25006":
         return "read only";
+      case "2D000":
+        return "ending";
       case "42883":
         return "no routines";
       case "0A000":

@@ -44,6 +44,7 @@ export class Scope {
   readonly steps: (Call | Ticket)[] = [];
   readonly openBranches = new Set<OpenBranch>();
   onlyReads = false;
+  readonly #pending = new Set<{ participant: string }>();
   readonly #context: Context;
   readonly #caller: Caller | undefined;
   readonly #expiry: number;
@@ -116,6 +117,13 @@ export class Scope {
     this.openBranches.add(branch);
   }
 
+  /** Counts a checkout or a statement as pending. It may be a write, whose refusal would come too late for the reply. */
+  track<T>(participant: string, work: Promise<T>): Promise<T> {
+    const entry = { participant };
+    this.#pending.add(entry);
+    return work.finally(() => this.#pending.delete(entry));
+  }
+
   addTicket(participant: string, ticket: string): void {
     this.steps.push({ kind: "ticket", number: this.#caller?.number ?? this.nextNumber(), participant, ticket });
   }
@@ -149,6 +157,15 @@ export class Scope {
       branch.abandon();
     }
     this.openBranches.clear();
+    const [pending] = this.#pending;
+    if (pending && !this.#failure && !this.onlyReads) {
+      const { participant } = pending;
+      this.fail({
+        cause: "failed",
+        participant,
+        text: `a statement of ${participant} is pending: await it before the reply`,
+      });
+    }
     this.#closed = true;
   }
 }

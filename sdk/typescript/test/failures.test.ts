@@ -50,3 +50,18 @@ test("an ignored attempt to end an XA branch is a failure", async (t) => {
   await scope.run(() => pool.transaction((joined) => assert.rejects(joined.query("call undo()"))));
   assert.deepEqual([scope.failure?.cause, scope.failure?.participant], ["failed", "stock"]);
 });
+
+test("a statement that nobody has awaited is a failure at the reply", async (t) => {
+  const connection = { query: async () => {}, release() {} };
+  t.mock.method(mysql, "createPool", () => ({ getConnection: async () => connection }));
+  const pool = createPool({ participant: "stock" });
+  async function failure(handler: () => Promise<unknown>) {
+    const scope = new Scope(parseContext(CONTEXT) ?? assert.fail("the context is damaged"));
+    await scope.run(handler);
+    scope.close();
+    return scope.failure?.cause;
+  }
+  assert.equal(await failure(() => pool.query("delete from t")), undefined);
+  assert.equal(await failure(async () => void pool.query("delete from t")), "failed");
+  assert.equal(await failure(async () => void (await pool.getConnection()).query("delete from t")), "failed");
+});

@@ -17,7 +17,7 @@ function handle(db: Omit<ReturnType<typeof drizzle<Record<string, never>>>, "$cl
       for (const row of await find(id).for("update")) await update(id, row.n + 1);
     },
     insertRaw: (id) => db.execute(sql`insert into conform_rows values (${id}, 2)`),
-    end: (statement) => db.execute(sql.raw(statement)),
+    execute: (statement) => db.execute(sql.raw(statement)),
   };
 }
 
@@ -26,5 +26,6 @@ export const open: Open = (connectionString, participant) => {
   return {
     pool: handle(db),
     block: (work) => db.transaction((tx) => work(handle(tx), (message) => send(tx, message))),
+    reading: (work) => db.transaction((tx) => work(handle(tx)), { accessMode: "read only" }),
   };
 };

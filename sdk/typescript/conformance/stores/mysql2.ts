@@ -12,7 +12,7 @@ function handle(connection: Connection): Handle {
     },
     increment: (id) => connection.query("update conform_rows set n = n + 1 where id = ?", [id]),
     insertRaw: (id) => connection.query("insert into conform_rows values (?, 2)", [id]),
-    end: (statement) => connection.query(statement),
+    execute: (statement) => connection.query(statement),
   };
 }
 
@@ -21,5 +21,15 @@ export const open: Open = (uri, participant) => {
   return {
     pool: handle(pool),
     block: (work) => pool.transaction((connection) => work(handle(connection), (message) => send(connection, message))),
+    async reading(work) {
+      const connection = await pool.getConnection();
+      try {
+        await connection.query("start transaction read only");
+        await work(handle(connection));
+        await connection.query("commit");
+      } finally {
+        connection.release();
+      }
+    },
   };
 };

@@ -9,7 +9,7 @@ function handle(client: ClientBase | Pool): Handle {
     select: async (id) => (await client.query("select n from conform_rows where id = $1", [id])).rows[0]?.n ?? null,
     increment: (id) => client.query("update conform_rows set n = n + 1 where id = $1", [id]),
     insertRaw: (id) => client.query("insert into conform_rows values ($1, 2)", [id]),
-    end: (statement) => client.query(statement),
+    execute: (statement) => client.query(statement),
   };
 }
 
@@ -18,5 +18,15 @@ export const open: Open = (connectionString, participant) => {
   return {
     pool: handle(pool),
     block: (work) => pool.transaction((client) => work(handle(client), (message) => send(client, message))),
+    async reading(work) {
+      const client = await pool.connect();
+      try {
+        await client.query("start transaction read only");
+        await work(handle(client));
+        await client.query("commit");
+      } finally {
+        client.release();
+      }
+    },
   };
 };

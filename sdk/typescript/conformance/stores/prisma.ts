@@ -29,8 +29,13 @@ function handle(db: Pick<ReturnType<typeof connect>, "orm" | "raw" | "execute">)
       if (row) await update(id, row.n + 1);
     },
     insertRaw: (id) => db.execute(db.raw.sql`insert into conform_rows values (${id}, 2)`.affectedCount().build()),
-    end: (statement) =>
-      db.execute((statement === "commit" ? db.raw.sql`commit` : db.raw.sql`rollback`).affectedCount().build()),
+    execute: (statement) =>
+      db.execute(
+        db.raw
+          .sql(Object.assign([statement], { raw: [statement] }))
+          .affectedCount()
+          .build(),
+      ),
   };
 }
 
@@ -39,5 +44,10 @@ export const open: Open = (connectionString, participant) => {
   return {
     pool: handle(db),
     block: (work) => db.transaction((tx) => work(handle(tx), (message) => send(tx, message))),
+    reading: (work) =>
+      db.transaction(async (tx) => {
+        await handle(tx).execute("set transaction read only");
+        await work(handle(tx));
+      }),
   };
 };

@@ -14,14 +14,13 @@ import { classify, type Statement, type Syntax } from "./statement.ts";
 /** The part of the contract that differs between databases. An instance serves one lease. */
 export interface Dialect {
   readonly syntax: Syntax;
-  /** The statements before and after one that must not write. */
-  readonly readOnly: readonly [string, string];
-  /** Whether a statement can leave a read-only transaction, as DDL does where it commits implicitly. */
-  readonly commitsImplicitly: boolean;
-  /** Whether a joined transaction begins as any other. Otherwise `join` begins it. */
+  /** Whether a joined or read-only transaction begins as any other. Otherwise `join` or `beginReading` begins it. */
   readonly joinsAfterBegin: boolean;
   /** Runs one of the SDK's own statements. */
   execute(text: string): Promise<unknown>;
+  /** Begins a read-only transaction that no statement of the kind `other` can leave. */
+  beginReading(): Promise<void>;
+  endReading(): Promise<void>;
   join(context: Context, participant: string): Promise<void>;
   /** Returns the ticket. */
   prepare(): Promise<string>;
@@ -79,7 +78,8 @@ export class Lease implements OpenBranch {
   /** Runs the application's statement `text`, which `send` passes to the driver. */
   async run(text: string, send: () => Promise<unknown>): Promise<unknown> {
     checkOwner(this.#scope, this.participant);
-    return this.#enqueue(() => this.#step(classify(text, this.#dialect.syntax), send));
+    const step = this.#enqueue(() => this.#step(classify(text, this.#dialect.syntax), send));
+    return this.#scope.track(this.participant, step);
   }
 
   /** Dooms the transaction, and returns the error to throw. */
@@ -95,7 +95,7 @@ export class Lease implements OpenBranch {
   release(release: () => void): Promise<void> {
     return this.#enqueue(async () => {
       if (this.#state === "released") return;
-      if (this.#state === "reading") await this.#reset(() => this.#dialect.execute("rollback"));
+      if (this.#state === "reading") await this.#reset(() => this.#dialect.endReading());
       if (await this.#doom()) this.error("a connection was released in a joined transaction: commit first");
       this.#state = "released";
       release();
@@ -150,17 +150,18 @@ export class Lease implements OpenBranch {
   }
 
   async #read(send: () => Promise<unknown>): Promise<unknown> {
-    const [before, after] = this.#dialect.readOnly;
-    await this.#dialect.execute(before);
+    await this.#dialect.beginReading();
     try {
       return await this.#watch(send);
     } finally {
-      await this.#reset(() => this.#dialect.execute(after));
+      await this.#reset(() => this.#dialect.endReading());
     }
   }
 
   async #beginReading(send: () => Promise<unknown>): Promise<unknown> {
-    const result = await send();
+    const result = this.#dialect.joinsAfterBegin
+      ? await send()
+      : await this.#dialect.beginReading().then(() => this.#dialect.emptyResult("BEGIN"));
     this.#state = "reading";
     return result;
   }
@@ -177,8 +178,11 @@ export class Lease implements OpenBranch {
     if (statement.kind === "begin" || (statement.kind === "characteristics" && statement.readOnly === false)) {
       throw this.error("a read-only transaction cannot join: end it, and begin one that may write");
     }
-    if (statement.kind === "commit" || statement.kind === "rollback") this.#state = "idle";
-    return statement.kind === "other" && this.#dialect.commitsImplicitly ? this.#read(send) : this.#watch(send);
+    if (statement.kind !== "commit" && statement.kind !== "rollback") return this.#watch(send);
+    this.#state = "idle";
+    if (this.#dialect.joinsAfterBegin) return this.#watch(send);
+    await this.#reset(() => this.#dialect.endReading());
+    return this.#dialect.emptyResult(statement.kind.toUpperCase());
   }
 
   async #whileOpen(statement: Statement, send: () => Promise<unknown>): Promise<unknown> {
@@ -249,11 +253,11 @@ export class Lease implements OpenBranch {
     } catch (cause) {
       const { participant } = this;
       const diagnosis = this.#dialect.diagnose(cause);
-      if (diagnosis === "read only" && this.#state !== "joined") {
+      if ((diagnosis === "read only" || diagnosis === "ending") && this.#state !== "joined") {
         const text = `a write to ${participant} outside of a joined transaction was refused: put it into a transaction`;
         throw this.error(text, { cause });
       }
-      if (diagnosis === "ending" && this.#state === "joined") {
+      if (diagnosis === "ending") {
         // The server carries on, so it would prepare what the application believes to have ended.
         const text = `a statement would have ended the joined transaction of ${participant}: run no DDL in it, and no procedure that commits or rolls back`;
         throw this.error(text, { cause });

@@ -12,6 +12,7 @@ export type Statement =
   | { kind: "other" };
 
 const CONTROL = /^(?:begin|start\s+transaction|commit|end|rollback|abort|prepare\s+transaction|xa)\b/;
+const ACCESS_MODE = /^(?:re)?set\s+(?:(?:session|local)\s+)?transaction(?:_read_only\b|\s[\s\S]*\bread\s+write\b)/;
 const SAVEPOINT = /^rollback\s+(?:(?:work|transaction)\s+)?to\b/;
 
 /** Comments, and the quoted texts in which a semicolon or the start of a comment means nothing. */
@@ -32,7 +33,8 @@ export function classify(text: string, syntax: Syntax): Statement {
     // PostgreSQL's comments nest, so the end of an outer one may be left.
     .map((statement) => statement.split("*/").at(-1)?.trim() ?? "")
     .filter(Boolean);
-  const isControl = (statement: string) => CONTROL.test(statement) && !SAVEPOINT.test(statement);
+  const isControl = (statement: string) =>
+    (CONTROL.test(statement) && !SAVEPOINT.test(statement)) || ACCESS_MODE.test(statement);
   const [first = ""] = statements;
   if (statements.length > 1) return { kind: statements.some(isControl) ? "forbidden" : "other" };
 
