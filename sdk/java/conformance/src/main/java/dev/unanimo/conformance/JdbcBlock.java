@@ -31,9 +31,16 @@ public class JdbcBlock implements Store.Block {
     }
 
     @Override
-    public void execute(String sql, String id) throws SQLException {
+    public void insertRaw(String id) throws SQLException {
+        execute("insert into conform_rows values (?, 2)", id);
+    }
+
+    @Override
+    public void execute(String sql, Object... values) throws SQLException {
         try (var statement = connection.prepareStatement(sql)) {
-            statement.setString(1, id);
+            for (int index = 0; index < values.length; index++) {
+                statement.setObject(index + 1, values[index]);
+            }
             statement.execute();
         }
     }

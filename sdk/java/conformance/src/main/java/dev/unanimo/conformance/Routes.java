@@ -68,8 +68,9 @@ public final class Routes {
     public int work(JsonNode work) throws Exception {
         String how = work.path("how").asString();
         String id = work.path("id").asString();
+        String sql = work.path("sql").asString("");
         switch (how) {
-            case "insert", "fail-after" -> store.inBlock(block -> block.insert(id));
+            case "insert", "fail-after", "redirect" -> store.inBlock(block -> block.insert(id));
             case "add" -> store.inBlock(block -> block.increment(id));
             case "fail" -> insertAnd(id, _ -> {
                 throw new Requested();
@@ -77,7 +78,7 @@ public final class Routes {
             case "refuse" -> insertAnd(id, _ -> {
                 throw Unanimo.refuse(Map.of("missing", 3));
             });
-            case "swallow" -> insertAnd(id, block -> attempt(() -> block.execute("insert into conform_rows values (?, 2)", id)));
+            case "swallow" -> insertAnd(id, block -> attempt(() -> block.insertRaw(id)));
             case "commit", "rollback" -> attempt(() -> insertAnd(id, block -> {
                 attempt(how.equals("commit") ? block::commit : block::rollBack);
                 attempt(() -> block.insert(id + "-2"));
@@ -85,15 +86,37 @@ public final class Routes {
             }));
             case "autocommit", "executor" -> {
                 store.inBlock(block -> block.insert(id));
-                Runnable stray = () -> attempt(() -> store.insertWithoutBlock(id + "-2"));
+                Runnable stray = () ->
+                        attempt(() -> store.executeWithoutBlock("insert into conform_rows values (?, 1)", id + "-2"));
                 CompletableFuture.runAsync(stray, how.equals("executor") ? executor : Runnable::run).join();
             }
+            case "sql" -> {
+                store.inBlock(block -> block.insert(id));
+                attempt(() -> store.executeWithoutBlock(sql));
+            }
+            case "sql-before" -> {
+                store.executeWithoutBlock(sql);
+                store.inBlock(block -> block.insert(id));
+            }
+            case "outside" -> insertAnd(id, block -> attempt(() -> Unanimo.outside(() -> {
+                block.insertRaw(id + "-outside");
+                return null;
+            })));
+            case "sql-reading" -> {
+                store.inBlock(block -> block.insert(id));
+                store.reading(block -> {
+                    attempt(() -> block.execute(sql));
+                    block.execute("select 1");
+                });
+            }
+            case "sql-inside" -> insertAnd(id, block -> attempt(() -> block.execute(sql)));
             case "late" -> {
                 var handle = new AtomicReference<Store.Block>();
                 insertAnd(id, handle::set);
                 attempt(() -> handle.get().overwrite(id));
             }
             case "hook" -> insertAnd(id, block -> block.afterCommit(() -> hooks.add(id)));
+            case "cache" -> store.inBlock(block -> block.insertCached(id));
             case "send" -> insertAnd(id, block -> block.send(id));
             case "nothing" -> { }
             case "read" -> {
@@ -102,7 +125,11 @@ public final class Routes {
             }
             default -> throw new IllegalArgumentException("unknown work: " + how);
         }
-        return how.equals("fail-after") ? 500 : 200;
+        return switch (how) {
+            case "fail-after" -> 500;
+            case "redirect" -> 303;
+            default -> 200;
+        };
     }
 
     public int relay(JsonNode request, Map<String, String> headers) throws Exception {

@@ -19,7 +19,11 @@ public interface Store {
         /** Sets {@code n} to 2, and flushes. */
         void overwrite(String id) throws Exception;
 
-        void execute(String sql, String id) throws Exception;
+        /** Inserts the row with {@code n} = 2, in the stack's way of running plain SQL. */
+        void insertRaw(String id) throws Exception;
+
+        /** Runs SQL on the block's connection. */
+        void execute(String sql, Object... values) throws Exception;
 
         void commit() throws Exception;
 
@@ -27,12 +31,20 @@ public interface Store {
 
         void afterCommit(Runnable hook);
 
+        /** Inserts through the cache that requests share, if the stack has one. */
+        default void insertCached(String id) throws Exception {
+            insert(id);
+        }
+
         void send(String id) throws Exception;
     }
 
     void inBlock(Body body) throws Exception;
 
-    void insertWithoutBlock(String id) throws Exception;
+    /** Runs the body in a read-only SQL transaction. */
+    void reading(Body body) throws Exception;
+
+    void executeWithoutBlock(String sql, Object... values) throws Exception;
 
     /** Returns null if there is no such row. */
     Integer read(String id) throws Exception;

@@ -4,7 +4,6 @@ import dev.unanimo.context.Context;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
-import java.util.Optional;
 
 /** The statements of one kind of database. */
 sealed interface Dialect permits Postgres, MySql {
@@ -22,6 +21,12 @@ sealed interface Dialect permits Postgres, MySql {
         void rollBack() throws SQLException;
     }
 
+    /** A read-only SQL transaction. */
+    interface Reading {
+        /** Takes {@code commit} or {@code rollback}. After an exception the connection cannot be used again. */
+        void end(String sql) throws SQLException;
+    }
+
     static Dialect of(Connection connection) throws SQLException {
         String product = connection.getMetaData().getDatabaseProductName();
         return switch (product) {
@@ -35,8 +40,10 @@ sealed interface Dialect permits Postgres, MySql {
 
     Branch branch(Connection connection, Context context, String participant);
 
-    /** Returns the statement that restores the session afterwards, if one is needed. */
-    Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException;
+    Reading beginReadOnly(Connection connection, boolean autoCommit) throws SQLException;
+
+    /** Whether the SQL could leave a joined or read-only SQL transaction, or make it writable, and the server would allow it. */
+    boolean escapes(String sql);
 
     String send();
 

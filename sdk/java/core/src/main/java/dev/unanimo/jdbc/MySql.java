@@ -5,8 +5,8 @@ import java.security.SecureRandom;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.HexFormat;
-import java.util.Optional;
 import java.util.Set;
+import java.util.UUID;
 
 /**
  * MySQL and MariaDB, where a ticket names an XA branch.
@@ -58,12 +58,7 @@ record MySql(boolean detaches) implements Dialect {
 
             @Override
             public void rollBack() throws SQLException {
-                try {
-                    Dialect.execute(connection, "xa end " + xid);
-                } catch (SQLException _) {
-                    // A deadlock or a failed prepare has ended the branch already.
-                }
-                Dialect.execute(connection, "xa rollback " + xid);
+                endAndRollBack(connection, xid);
                 leave();
             }
 
@@ -74,15 +69,27 @@ record MySql(boolean detaches) implements Dialect {
         };
     }
 
+    /** DDL and procedures can leave an ordinary read-only transaction, but not an XA transaction. */
     @Override
-    public Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
-        Dialect.execute(connection, "start transaction read only");
-        if (connection.isReadOnly()) {
-            return Optional.empty();
+    public Reading beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
+        String xid = "'" + UUID.randomUUID() + "'";
+        Dialect.execute(connection, "set transaction read only");
+        Dialect.execute(connection, "xa start " + xid);
+        return _ -> endAndRollBack(connection, xid);
+    }
+
+    private static void endAndRollBack(Connection connection, String xid) throws SQLException {
+        try {
+            Dialect.execute(connection, "xa end " + xid);
+        } catch (SQLException _) {
+            // A deadlock or a failed prepare has ended the branch already.
         }
-        // DDL first commits the running transaction, so only a read-only session stops it.
-        Dialect.execute(connection, "set session transaction read only");
-        return Optional.of("set session transaction read write");
+        Dialect.execute(connection, "xa rollback " + xid);
+    }
+
+    @Override
+    public boolean escapes(String sql) {
+        return false;
     }
 
     @Override

@@ -3,12 +3,21 @@ package dev.unanimo.jdbc;
 import dev.unanimo.context.Context;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.Optional;
 import java.util.Set;
+import java.util.regex.Pattern;
 
 /** PostgreSQL, where a ticket names a prepared transaction. */
 record Postgres() implements Dialect {
     private static final Set<String> BUSY = Set.of("55P03", "40P01", "40001");
+    /** Comments, and the quoted texts in which a semicolon or the start of a comment means nothing. */
+    private static final Pattern OPAQUE = Pattern.compile(
+            "(?is)--[^\\r\\n]*|/\\*.*?\\*/|\\be'(?:[^'\\\\]++|\\\\.|'')*+'|'[^']*'|\"[^\"]*\""
+                    + "|(?<![\\w$])(\\$(?:[a-z_]\\w*)?\\$).*?\\1");
+    /** Comments nest, so a statement may follow the end of an outer one. */
+    private static final Pattern CONTROL = Pattern.compile(
+            "(?i)(^|;|\\*/)\\s*+((begin|commit|end|abort|(start|prepare)\\s+transaction)\\b"
+                    + "|rollback\\b(?!(\\s+work|\\s+transaction)?\\s+to\\b)"
+                    + "|(re)?set\\s+((session|local)\\s+)?transaction(_read_only\\b|\\s[^;]*\\bread\\s+write\\b))");
 
     @Override
     public Branch branch(Connection connection, Context context, String participant) {
@@ -47,9 +56,15 @@ record Postgres() implements Dialect {
     }
 
     @Override
-    public Optional<String> beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
+    public Reading beginReadOnly(Connection connection, boolean autoCommit) throws SQLException {
         Dialect.execute(connection, autoCommit ? "begin read only" : "set transaction read only");
-        return Optional.empty();
+        return sql -> Dialect.execute(connection, sql);
+    }
+
+    /** The server has no way to refuse a {@code ROLLBACK}, but only a statement of the client can be one. */
+    @Override
+    public boolean escapes(String sql) {
+        return CONTROL.matcher(OPAQUE.matcher(sql).replaceAll(" ")).find();
     }
 
     @Override

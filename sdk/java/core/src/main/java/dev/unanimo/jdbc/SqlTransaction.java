@@ -6,7 +6,6 @@ import dev.unanimo.context.Scope;
 import java.sql.SQLException;
 import java.util.Optional;
 import java.util.Set;
-import java.util.regex.Pattern;
 
 /**
  * The SQL transactions of one connection. Within a scope each statement runs in a joined or in a read-only one, so none
@@ -26,20 +25,17 @@ final class SqlTransaction {
     }
 
     /** The server refuses writes. */
-    private record ReadOnly(Optional<String> restoreSession) implements State {
+    private record ReadOnly(Dialect.Reading reading) implements State {
     }
 
     private record Joined(Scope scope, Dialect.Branch branch) implements State {
     }
 
-    private static final Pattern TRANSACTION_CONTROL = Pattern.compile(
-            "(?is)(?>\\s+|/\\*.*?\\*/|--[^\\n]*)*+"
-                    + "(begin\\b(?!\\s+not\\s+atomic)|(commit|end|abort|xa|(start|prepare)\\s+transaction)\\b"
-                    + "|rollback\\b(?!(\\s+work|\\s+transaction)?\\s+to\\b))");
     /** The state of the servers, and that of Connector/J, which refuses a write in a read-only session by itself. */
     private static final Set<String> WRITE_IN_READ_ONLY = Set.of("25006", "S1009");
-    /** MySQL and MariaDB refuse to end an XA branch in any other way, and the branch carries on. */
-    private static final String REFUSED_IN_XA = "XAE07";
+    /** The server has kept a statement from ending the SQL transaction. On MySQL and MariaDB that carries on. */
+    private static final Set<String> REFUSED_ENDING = Set.of("XAE07", "2D000");
+    private static final String OWN_CONNECTION = "give the work outside its own connection, as REQUIRES_NEW does";
 
     private final Lease lease;
     private final String participant;
@@ -62,8 +58,9 @@ final class SqlTransaction {
         if (next != autoCommit && state instanceof Joined joined) {
             prepare(joined);
         } else if (next != autoCommit) {
-            endReadOnlyStatement("commit");
-            leave(Unjoined.IDLE);
+            refuseLocalCommit();
+            endReadOnly("commit");
+            state = Unjoined.IDLE;
         } else if (state == Unjoined.ENDED) {
             state = Unjoined.IDLE;
         }
@@ -71,11 +68,11 @@ final class SqlTransaction {
     }
 
     /** Drivers refuse some setters within an SQL transaction, and the application knows of none in autocommit. */
-    void beforeSetter() throws SQLException {
+    void beforeSetter() {
         endReadOnlyStatement("commit");
     }
 
-    void setReadOnly(boolean next) throws SQLException {
+    void setReadOnly(boolean next) {
         beforeSetter();
         readOnly = next;
         if (next) {
@@ -86,13 +83,17 @@ final class SqlTransaction {
     /** Refuses SQL that would end the joined or read-only transaction, and so let the next statement escape. */
     void checkText(String sql) throws SQLException {
         var scope = scope();
-        if (scope.isPresent() && TRANSACTION_CONTROL.matcher(sql).lookingAt()) {
-            throw forbid(scope.get(), "SQL cannot begin or end a transaction here: use setAutoCommit(false) and commit()");
+        if (scope.isPresent() && dialect().escapes(sql)) {
+            throw forbid(scope.get(), "SQL cannot begin or end a transaction here, or make it writable: use "
+                    + "setAutoCommit(false) and commit()");
         }
     }
 
     void beforeStatement() throws SQLException {
         endReadOnlyStatement("commit");
+        if (state instanceof Joined(var owner, var _) && !Scope.currentOr(Optional.of(owner)).equals(Optional.of(owner))) {
+            throw forbid(owner, "code outside of the transaction has used its joined connection: " + OWN_CONNECTION);
+        }
         if (state instanceof Joined || state instanceof ReadOnly) {
             return;
         }
@@ -119,9 +120,9 @@ final class SqlTransaction {
             if (refusedWrite) {
                 error = (SQLException) forbid(scope.get(), "a write outside of the joined transaction was refused: make it in "
                         + "a @Transactional method, or between setAutoCommit(false) and commit()").initCause(error);
-            } else if (REFUSED_IN_XA.equals(error.getSQLState())) {
-                scope.get().fail(new Failure(Cause.FAILED, participant, "a statement has tried to end the joined transaction, "
-                        + "as DDL does: run it in Unanimo.outside (" + error.getMessage() + ")"));
+            } else if (REFUSED_ENDING.contains(String.valueOf(error.getSQLState()))) {
+                scope.get().fail(new Failure(Cause.FAILED, participant, "a statement has tried to end its SQL transaction, "
+                        + "as DDL or a procedure may: run it in Unanimo.outside (" + error.getMessage() + ")"));
             } else if (dialect().isBusy(error)) {
                 scope.get().fail(new Failure(Cause.BUSY, participant, error.getMessage()));
             }
@@ -135,7 +136,11 @@ final class SqlTransaction {
     void commit() throws SQLException {
         if (state instanceof Joined joined) {
             prepare(joined);
-        } else if (!lease.isVacant()) {
+            return;
+        }
+        refuseLocalCommit();
+        endReadOnly("commit");
+        if (!lease.isVacant()) {
             lease.get().commit();
             ended();
         }
@@ -151,6 +156,7 @@ final class SqlTransaction {
         if (state == Unjoined.IDLE && !autoCommit && !readOnly) {
             scope().ifPresent(scope -> scope.fail(failure));
         }
+        endReadOnly("rollback");
         if (!lease.isVacant()) {
             lease.get().rollback();
             ended();
@@ -161,14 +167,9 @@ final class SqlTransaction {
     void beforeClose() {
         if (state instanceof Joined joined) {
             abandon(joined, Failure.unspecified("a joined connection was closed without commit()"));
-        } else if (state instanceof ReadOnly) {
-            try {
-                Dialect.execute(lease.get(), "rollback");
-                leave(Unjoined.IDLE);
-            } catch (SQLException _) {
-                lease.discard();
-            }
         }
+        // On PostgreSQL a rollback would undo a SET, which in autocommit the application takes for done.
+        endReadOnly(autoCommit ? "commit" : "rollback");
         state = Unjoined.IDLE;
     }
 
@@ -181,25 +182,40 @@ final class SqlTransaction {
         return Dialect.of(lease.get());
     }
 
-    private void ended() throws SQLException {
+    /** A flush within {@code Unanimo.outside} may have taken the scope's own changes into a local transaction. */
+    private void refuseLocalCommit() throws SQLException {
+        var scope = scope();
+        if (state == Unjoined.LOCAL && scope.isPresent()) {
+            var error = forbid(scope.get(), "this SQL transaction began outside of the Unanimo transaction, and would commit "
+                    + "apart from it: " + OWN_CONNECTION);
+            state = Unjoined.ENDED;
+            lease.get().rollback();
+            throw error;
+        }
+    }
+
+    private void ended() {
         if (!autoCommit) {
-            leave(scope().isPresent() ? Unjoined.ENDED : Unjoined.IDLE);
+            state = scope().isPresent() ? Unjoined.ENDED : Unjoined.IDLE;
         }
     }
 
     /** In autocommit, each statement has its own read-only transaction, which stays open while its rows are read. */
-    private void endReadOnlyStatement(String sql) throws SQLException {
-        if (state instanceof ReadOnly && autoCommit) {
-            Dialect.execute(lease.get(), sql);
-            leave(Unjoined.IDLE);
+    private void endReadOnlyStatement(String sql) {
+        if (autoCommit) {
+            endReadOnly(sql);
         }
     }
 
-    private void leave(Unjoined next) throws SQLException {
-        if (state instanceof ReadOnly(var restoreSession) && restoreSession.isPresent()) {
-            Dialect.execute(lease.get(), restoreSession.get());
+    private void endReadOnly(String sql) {
+        if (state instanceof ReadOnly(var reading)) {
+            state = autoCommit ? Unjoined.IDLE : Unjoined.ENDED;
+            try {
+                reading.end(sql);
+            } catch (SQLException _) {
+                lease.discard();
+            }
         }
-        state = next;
     }
 
     private void join(Scope scope) throws SQLException {

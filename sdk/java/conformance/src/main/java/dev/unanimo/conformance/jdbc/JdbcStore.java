@@ -41,9 +41,19 @@ record JdbcStore(DataSource source) implements Store {
     }
 
     @Override
-    public void insertWithoutBlock(String id) throws SQLException {
+    public void reading(Body body) throws Exception {
         try (var connection = source.getConnection()) {
-            new JdbcBlock(connection).insert(id);
+            connection.setReadOnly(true);
+            connection.setAutoCommit(false);
+            body.run(new JdbcBlock(connection));
+            connection.commit();
+        }
+    }
+
+    @Override
+    public void executeWithoutBlock(String sql, Object... values) throws SQLException {
+        try (var connection = source.getConnection()) {
+            new JdbcBlock(connection).execute(sql, values);
         }
     }
 

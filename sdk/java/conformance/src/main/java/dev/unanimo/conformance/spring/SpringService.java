@@ -13,7 +13,7 @@ import org.springframework.core.task.AsyncTaskExecutor;
 import org.springframework.http.MediaType;
 import org.springframework.web.client.RestClient;
 
-/** The test service with Spring Boot. The profile {@code hibernate} selects the store. */
+/** The test service with Spring Boot. The profile selects the store. */
 @SpringBootApplication(proxyBeanMethods = false)
 class SpringService {
     static void main() throws SQLException {

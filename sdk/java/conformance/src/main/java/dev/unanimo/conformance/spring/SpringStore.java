@@ -9,7 +9,7 @@ import org.springframework.stereotype.Component;
 import org.springframework.transaction.annotation.Transactional;
 
 @Component
-@Profile("!hibernate")
+@Profile("spring")
 class SpringStore implements Store {
     private final DataSource source;
     private final JdbcClient jdbc;
@@ -26,15 +26,26 @@ class SpringStore implements Store {
     public void inBlock(Body body) throws Exception {
         body.run(new SpringBlock(source, outbox) {
             @Override
-            public void execute(String sql, String id) {
-                jdbc.sql(sql).param(id).update();
+            public void insert(String id) {
+                jdbc.sql("insert into conform_rows values (?, 1)").param(id).update();
+            }
+
+            @Override
+            public void insertRaw(String id) {
+                jdbc.sql("insert into conform_rows values (?, 2)").param(id).update();
             }
         });
     }
 
     @Override
-    public void insertWithoutBlock(String id) {
-        jdbc.sql("insert into conform_rows values (?, 1)").param(id).update();
+    @Transactional(readOnly = true)
+    public void reading(Body body) throws Exception {
+        body.run(new SpringBlock(source, outbox));
+    }
+
+    @Override
+    public void executeWithoutBlock(String sql, Object... values) {
+        jdbc.sql(sql).params(values).update();
     }
 
     @Override
