@@ -6,7 +6,7 @@ mod joining;
 mod nested;
 mod traps;
 
-use self::traps::Verdict::{Abort, AbortWithReport, Commit, Either};
+use self::traps::Verdict::{Abort, AbortWithReport, Commit, CommitOrReport, Either};
 use crate::rig::Rig;
 use crate::runner::{Case, case};
 
@@ -29,14 +29,22 @@ pub(crate) const CASES: &[Case<Rig>] = &[
     case!("work-nothing", traps::check("nothing", AbortWithReport), "A handler that has neither joined nor said that it only reads aborts."),
     case!("work-fail", traps::check("fail", AbortWithReport), "An exception in a block aborts, and its reply has the header."),
     case!("work-fail-after", traps::check("fail-after", Abort), "An error status after a block aborts."),
+    case!("work-redirect", traps::check("redirect", AbortWithReport), "A redirect after a block is not sent, and aborts."),
     case!("work-refuse", traps::check("refuse", AbortWithReport), "A refusal in a block aborts."),
     case!("work-commit", traps::check("commit", AbortWithReport), "A commit in a block commits nothing, and aborts."),
     case!("work-rollback", traps::check("rollback", AbortWithReport), "A rollback in a block aborts, and later writes do not commit."),
     case!("work-swallow", traps::check("swallow", Either), "After a swallowed SQL error the earlier writes commit, or the transaction aborts."),
-    case!("work-autocommit", traps::check("autocommit", Either), "A write outside of a block joins, or aborts the transaction."),
-    case!("work-executor", traps::check("executor", Either), "A write on an executor or in a new task joins, or aborts the transaction."),
+    case!("work-autocommit", traps::check("autocommit", CommitOrReport), "A write outside of a block joins, or is reported and aborts the transaction."),
+    case!("work-executor", traps::check("executor", CommitOrReport), "A write on an executor or in a new task joins, or is reported and aborts the transaction."),
+    case!("work-ddl", traps::ddl, "DDL outside of a block joins, or is reported and aborts the transaction."),
+    case!("work-escape", traps::escape, "SQL that ends its SQL transaction or makes it writable commits nothing, and aborts."),
+    case!("work-select", traps::harmless_sql, "A select beside a block or in it, and `SET CONSTRAINTS`, do not prevent a commit."),
+    case!("work-unpreparable", traps::unpreparable, "A block with `NOTIFY` on PostgreSQL, or with DDL elsewhere, aborts with the reason."),
+    case!("work-setting", traps::setting, "A setting that is made outside of a block stays on its connection."),
+    case!("work-outside", traps::check("outside", CommitOrReport), "A write that leaves the transaction on purpose stays, alone, or is reported."),
     case!("work-late", traps::late_flush, "A flush after the block never commits by itself."),
     case!("work-hook", traps::check("hook", Either), "No commit hook runs for a transaction that aborts."),
+    case!("work-cache", traps::check("cache", Either), "No cache serves a row of a transaction that aborts."),
     case!("pool", joining::pool, "Connections return to the pool fit for local writes."),
 
     case!("nested", nested::commit_and_abort, "Nested calls and their caller commit together, or not at all."),

@@ -3,11 +3,15 @@
 //! Each runs once in a transaction that the kit aborts, and once in one that it asks to commit. An earlier call of the same
 //! transaction has inserted a witness row, so the transaction could commit, and a split shows.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::rig::Rig;
-use crate::transaction::{Decision, Transaction};
+use crate::transaction::{Call, Decision, Transaction, work};
 use crate::{PATIENCE, Result, describe, http, random_id};
+
+const CREATE_TABLE: &str = "create table conform_ID (n int)";
+const NOTIFY: &str = "notify conform";
+const SET_NAME: &str = "set application_name = 'ID'";
 
 /// What has to become of a request to commit.
 #[derive(Clone, Copy)]
@@ -19,14 +23,79 @@ pub(super) enum Verdict {
     AbortWithReport,
     /// The SDK may make the handler's work part of the transaction, or fail the call.
     Either,
+    /// The same, but the handler hides the error, so the SDK has to report it.
+    CommitOrReport,
 }
 
 pub(super) async fn check(rig: &Rig, how: &str, verdict: Verdict) -> Result {
+    check_sql(rig, how, None, verdict).await
+}
+
+/// In `sql`, which the handler gets with its work, `ID` stands for the id of its row.
+async fn check_sql(rig: &Rig, how: &str, sql: Option<&str>, verdict: Verdict) -> Result {
     for decision in [Decision::Abort, Decision::Commit] {
-        let result = run(rig, how, verdict, decision).await;
-        result.map_err(|error| format!("when the initiator asks to {decision}, {}", describe(&*error)))?;
+        let result = run(rig, how, sql, verdict, decision).await;
+        let with = sql.map(|sql| format!(" after `{how}` with `{sql}`"));
+        result.map_err(|error| {
+            let (with, error) = (with.unwrap_or_default(), describe(&*error));
+            format!("when the initiator asks to {decision}{with}, {error}")
+        })?;
     }
     Ok(())
+}
+
+/// MySQL and MariaDB commit before DDL, and so leave a read-only SQL transaction.
+pub(super) async fn ddl(rig: &Rig) -> Result {
+    for how in ["sql", "sql-reading"] {
+        check_sql(rig, how, Some(CREATE_TABLE), Verdict::CommitOrReport).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn escape(rig: &Rig) -> Result {
+    for sql in rig.database.escapes().await? {
+        for how in ["sql", "sql-reading", "sql-inside"] {
+            check_sql(rig, how, Some(sql), Verdict::AbortWithReport).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A guard that refuses everything would pass the cases above.
+pub(super) async fn harmless_sql(rig: &Rig) -> Result {
+    for how in ["sql", "sql-reading", "sql-inside"] {
+        let sql = "select count(*) from conform_rows where id = 'ID; commit; -- '";
+        check_sql(rig, how, Some(sql), Verdict::Commit).await?;
+    }
+    if rig.database.is_postgres() {
+        check_sql(
+            rig,
+            "sql-inside",
+            Some("set constraints all immediate"),
+            Verdict::Commit,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn unpreparable(rig: &Rig) -> Result {
+    let sql = if rig.database.is_postgres() {
+        NOTIFY
+    } else {
+        CREATE_TABLE
+    };
+    check_sql(rig, "sql-inside", Some(sql), Verdict::AbortWithReport).await
+}
+
+/// On PostgreSQL a rollback undoes a `SET`, so that later writes could reach another schema.
+pub(super) async fn setting(rig: &Rig) -> Result {
+    let sql = if rig.database.is_postgres() {
+        SET_NAME
+    } else {
+        "set @conform = 'ID'"
+    };
+    check_sql(rig, "sql-before", Some(sql), Verdict::Commit).await
 }
 
 /// The rows alone cannot show a late flush, because it updates a row that is only prepared. On PostgreSQL it finds no row,
@@ -41,21 +110,38 @@ pub(super) async fn late_flush(rig: &Rig) -> Result {
     Ok(())
 }
 
-async fn run(rig: &Rig, how: &str, verdict: Verdict, decision: Decision) -> Result {
+async fn run(rig: &Rig, how: &str, sql: Option<&str>, verdict: Verdict, decision: Decision) -> Result {
     let (witness, id) = (random_id(), random_id());
     let mut transaction = Transaction::begin(rig).await?;
     transaction.work("insert", &witness).await?.expect_ticket()?;
-    let call = tokio::time::timeout(PATIENCE, transaction.work(how, &id)).await;
-    let call =
-        call.map_err(|_| "the handler does not reply, as if it waited for a lock of its own ticket")??;
+    let mut body = work(how, &id);
+    if let Some(sql) = sql {
+        body["sql"] = json!(sql.replace("ID", &id));
+    }
+    let call = call(&mut transaction, &body).await?;
     let outcome = transaction.end(decision).await?;
     rig.settle().await?;
-    let audit = if outcome.is_committed() {
-        audit_commit(rig, how, &witness, &id).await
-    } else {
-        audit_abort(rig, &witness, &id).await
+    let audit = async {
+        if sql == Some(CREATE_TABLE) {
+            let exists = rig.database.drop_table(&format!("conform_{id}")).await?;
+            let state = if exists { "exists" } else { "is missing" };
+            ensure!(exists == outcome.is_committed(), "the table {state}");
+        }
+        if sql == Some(SET_NAME) {
+            let is_kept = rig.database.has_session(&id).await?;
+            ensure!(is_kept, "no session has kept the setting");
+        }
+        if how == "outside" && !call.has_reason() {
+            let stays = rig.database.row(&format!("{id}-outside")).await?.is_some();
+            ensure!(stays, "the write that has left the transaction is lost");
+        }
+        if outcome.is_committed() {
+            audit_commit(rig, how, &witness, &id).await
+        } else {
+            audit_abort(rig, &witness, &id).await
+        }
     };
-    audit.map_err(|error| {
+    audit.await.map_err(|error| {
         format!(
             "the outcome is {}, but {error}; the reply was {}",
             outcome.0["outcome"], call.reply
@@ -67,7 +153,7 @@ async fn run(rig: &Rig, how: &str, verdict: Verdict, decision: Decision) -> Resu
     let is_allowed = match verdict {
         Verdict::Commit => outcome.is_committed(),
         Verdict::Abort | Verdict::AbortWithReport => !outcome.is_committed(),
-        Verdict::Either => true,
+        Verdict::Either | Verdict::CommitOrReport => true,
     };
     ensure!(
         is_allowed,
@@ -80,14 +166,31 @@ async fn run(rig: &Rig, how: &str, verdict: Verdict, decision: Decision) -> Resu
         "the abort has no reason: {}",
         outcome.0
     );
-    if let Verdict::AbortWithReport = verdict {
+    if !outcome.is_committed() && matches!(verdict, Verdict::AbortWithReport | Verdict::CommitOrReport) {
         ensure!(
             call.has_reason(),
             "the reply reports no failure with a text: {}",
             call.reply
         );
+        ensure!(
+            sql != Some(NOTIFY) || outcome.message().contains("NOTIFY"),
+            "the reason does not name NOTIFY: {}",
+            outcome.0
+        );
     }
     Ok(())
+}
+
+async fn call(transaction: &mut Transaction, body: &Value) -> Result<Call> {
+    let call = tokio::time::timeout(PATIENCE, transaction.call("/work", &[], body)).await;
+    let call =
+        call.map_err(|_| "the handler does not reply, as if it waited for a lock of its own ticket")??;
+    ensure!(
+        !(300..400).contains(&call.reply.status),
+        "the reply is a redirect, whose reports a client may discard: {}",
+        call.reply
+    );
+    Ok(call)
 }
 
 async fn audit_abort(rig: &Rig, witness: &str, id: &str) -> Result {

@@ -22,6 +22,18 @@ do $$ begin
     end if;
 end $$";
 
+const POSTGRES_PROCEDURE: &str = "
+do $$ begin
+    create procedure conform_commit(id text) language plpgsql
+        as 'begin commit; set transaction read write; insert into conform_rows values (id, 1); commit; end';
+exception when duplicate_function or unique_violation then
+end $$";
+
+const MYSQL_PROCEDURE: &str = "
+create procedure if not exists conform_commit(id text) begin
+    start transaction read write; insert into conform_rows values (id, 1); commit;
+end";
+
 pub(crate) struct Database {
     url: String,
     connection: Connection,
@@ -130,6 +142,43 @@ impl Database {
         Ok(Some(
             self.query("select count(*) from conform_updates").await?[0][0].parse()?,
         ))
+    }
+
+    /// Returns SQL that commits the row `ID-2` although it runs in a read-only or a joined SQL transaction, or in a
+    /// read-only session. The drivers of MySQL and MariaDB take only one statement at a time.
+    pub(crate) async fn escapes(&self) -> Result<Vec<&'static str>> {
+        let mut escapes = vec!["call conform_commit('ID-2')"];
+        if !self.is_postgres() {
+            self.query(MYSQL_PROCEDURE).await?;
+        } else {
+            self.query(POSTGRES_PROCEDURE).await?;
+            escapes.extend([
+                "commit; insert into conform_rows values ('ID-2', 1)",
+                "select '--'; rollback; begin read write; insert into conform_rows values ('ID-2', 1); commit",
+                "set transaction read write; insert into conform_rows values ('ID-2', 1)",
+            ]);
+        }
+        Ok(escapes)
+    }
+
+    pub(crate) fn is_postgres(&self) -> bool {
+        matches!(self.connection, Connection::Postgres(_))
+    }
+
+    /// Whether a session of PostgreSQL has this `application_name`.
+    pub(crate) async fn has_session(&self, name: &str) -> Result<bool> {
+        let find = format!("select 1 from pg_stat_activity where application_name = '{name}'");
+        Ok(!self.query(&find).await?.is_empty())
+    }
+
+    /// Returns whether there was such a table.
+    pub(crate) async fn drop_table(&self, name: &str) -> Result<bool> {
+        let find = format!("select 1 from information_schema.tables where table_name = '{name}'");
+        let exists = !self.query(&find).await?.is_empty();
+        if exists {
+            self.query(&format!("drop table {name}")).await?;
+        }
+        Ok(exists)
     }
 
     /// Returns the topic, the type and the payload of each committed message with this key.
