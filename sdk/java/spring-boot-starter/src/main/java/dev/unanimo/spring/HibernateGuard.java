@@ -22,9 +22,10 @@ final class HibernateGuard {
 
     static void beforeCommit(Scope scope) {
         for (Object resource : TransactionSynchronizationManager.getResourceMap().values().toArray()) {
-            if (resource instanceof EntityManagerHolder holder && holder.getEntityManager().getDelegate() instanceof Session
-                    && holder.getEntityManager().isJoinedToTransaction()) {
-                check(scope, holder.getEntityManager().unwrap(SessionImplementor.class));
+            // Spring's proxy of the session says that it has joined only after a call of joinTransaction.
+            if (resource instanceof EntityManagerHolder holder
+                    && holder.getEntityManager().getDelegate() instanceof Session session && session.isJoinedToTransaction()) {
+                check(scope, session.unwrap(SessionImplementor.class));
             }
         }
     }
