@@ -51,6 +51,7 @@ pub(crate) const CASES: &[Case<Rig>] = &[
     case!("nested-headers", nested::headers, "Nested calls carry the remaining time, their numbers and the path. Each is reported."),
     case!("nested-error", nested::ignored_error, "An ignored 500 of a nested call aborts."),
     case!("nested-lost", nested::lost_reply, "A nested call without a reply is reported with the status 0, and aborts."),
+    case!("nested-broken", nested::broken_reply, "A nested call whose reply breaks off is reported with the status 0, and aborts."),
     case!("nested-bare", nested::bare_reply, "A nested reply without the header aborts."),
     case!("nested-redirect", nested::redirect, "A redirect is not followed, and aborts."),
     case!("nested-depth", nested::depth, "No call is sent below a number of 16 parts, and the attempt is reported."),

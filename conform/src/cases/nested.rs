@@ -108,6 +108,11 @@ pub(super) async fn lost_reply(rig: &Rig) -> Result {
     expect_abort(rig, downstream.call(Answer::Nothing), 0).await
 }
 
+pub(super) async fn broken_reply(rig: &Rig) -> Result {
+    let downstream = Downstream::start().await?;
+    expect_abort(rig, downstream.call(Answer::Broken), 0).await
+}
+
 pub(super) async fn bare_reply(rig: &Rig) -> Result {
     let downstream = Downstream::start().await?;
     expect_abort(rig, downstream.call(Answer::Bare), 200).await

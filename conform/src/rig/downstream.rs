@@ -9,8 +9,8 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::Result;
@@ -30,6 +30,8 @@ pub(crate) enum Answer {
     BusyOnce,
     /// The connection closes once the request has arrived.
     Nothing,
+    /// 200, whose body breaks off.
+    Broken,
 }
 
 /// The headers of a request. Those that it lacks are empty.
@@ -69,7 +71,7 @@ impl Downstream {
         servers.spawn(async { axum::serve(listener, router).await });
         servers.spawn(async move {
             loop {
-                let _ = silent.accept().await?.0.read(&mut [0; 4096]).await;
+                let _ = hang_up(silent.accept().await?.0).await;
             }
         });
         Ok(Self {
@@ -88,6 +90,7 @@ impl Downstream {
             Answer::Redirect => (self.address, "redirect"),
             Answer::BusyOnce => (self.address, "busy-once"),
             Answer::Nothing => (self.silent_address, "nothing"),
+            Answer::Broken => (self.silent_address, "broken"),
         };
         json!({"url": format!("http://{address}/{path}"), "body": {}})
     }
@@ -95,6 +98,20 @@ impl Downstream {
     pub(crate) fn take_requests(&self) -> Vec<Request> {
         std::mem::take(&mut self.requests.lock())
     }
+}
+
+async fn hang_up(mut stream: TcpStream) -> std::io::Result<()> {
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).await?;
+    if &start == b"POST /broken" {
+        stream
+            .write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{")
+            .await?;
+        stream.shutdown().await?;
+        // Unread bytes would reset the connection, which may discard the reply's headers.
+        stream.read_to_end(&mut Vec::new()).await?;
+    }
+    Ok(())
 }
 
 async fn answer(State(requests): State<Requests>, uri: Uri, headers: HeaderMap, _body: Bytes) -> Response {
