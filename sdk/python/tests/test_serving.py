@@ -5,13 +5,14 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import repeat
 from typing import Any
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 import httpx
 import httpx2
 import pytest
-from fastapi import FastAPI
+from fastapi import Depends, FastAPI
 
 import unanimo
 from unanimo._wire import Context
@@ -22,25 +23,37 @@ HEADERS = {"unanimo-context": str(CONTEXT), "unanimo-call": "3", "unanimo-path":
 type Serve = Callable[..., httpx.Response]
 
 
-def serve_wsgi(handler: Callable[[], object], headers: dict[str, str], status: int = 200) -> httpx.Response:
+def serve_wsgi(
+    handler: Callable[[], object], headers: dict[str, str], status: int = 200, *, teardown: Callable[[], object] = int
+) -> httpx.Response:
     def app(environ: WSGIEnvironment, start_response: StartResponse) -> Iterator[bytes]:
         assert "HTTP_UNANIMO_CONTEXT" not in environ
         handler()
         start_response(f"{status} Chosen", [("Unanimo-Branch", "copied")])
         yield b"{}"
+        teardown()
 
     transport = httpx.WSGITransport(unanimo.WSGIMiddleware(app, cluster="shop"), raise_app_exceptions=False)
     return httpx.Client(transport=transport).post("http://127.0.0.1/", headers=headers)
 
 
 def serve_asgi(
-    handler: Callable[[], object], headers: dict[str, str], status: int = 200, layers: int = 1
+    handler: Callable[[], object],
+    headers: dict[str, str],
+    status: int = 200,
+    *,
+    layers: int = 1,
+    teardown: Callable[[], object] = int,
 ) -> httpx.Response:
     app = FastAPI()
     for _ in range(layers):
         app.add_middleware(unanimo.Middleware, cluster="shop")
 
-    @app.post("/", status_code=status)
+    def dependency() -> Iterator[None]:
+        yield
+        teardown()
+
+    @app.post("/", status_code=status, dependencies=[Depends(dependency)])
     def route() -> None:
         handler()
 
@@ -131,3 +144,19 @@ def test_a_handler_that_has_made_a_call_cannot_redirect(serve: Serve, status: in
     assert (response.status_code, reports(response)) == (500, [";200;replied;3.1", ";failed;refused;3"])
     response = serve(unanimo.only_reads, HEADERS, status)
     assert (response.status_code, reports(response)) == (status, [";;untouched;3"])
+
+
+def test_the_reports_cover_a_teardown_after_the_reply(serve: Serve) -> None:
+    response = serve(unanimo.only_reads, HEADERS, teardown=lambda: 1 / 0)
+    assert (response.status_code, reports(response)) == (500, [";;refused;3"])
+
+
+def test_a_reply_beyond_the_limit_aborts() -> None:
+    def app(_: WSGIEnvironment, start_response: StartResponse) -> Iterator[bytes]:
+        unanimo.only_reads()
+        start_response("200 OK", [])
+        return repeat(bytes(1 << 20), 100)
+
+    transport = httpx.WSGITransport(unanimo.WSGIMiddleware(app, cluster="shop"))
+    response = httpx.Client(transport=transport).post("http://127.0.0.1/", headers=HEADERS)
+    assert reports(response) == [";failed;refused;3"]

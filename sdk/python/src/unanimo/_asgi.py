@@ -5,7 +5,7 @@ from typing import Any
 
 from . import _guards, _serving, _settings, _wire
 from ._errors import Refusal
-from ._scope import entered
+from ._scope import Scope, entered
 
 type Message = MutableMapping[str, Any]
 type Receive = Callable[[], Awaitable[Message]]
@@ -38,30 +38,56 @@ class Middleware:
         except ValueError as error:
             await _reply(send, _serving.bad_context(error))
             return
-        started = False
+        if scope:
+            await self._serve(scope, request, receive, send)
+        else:
+            await self._serve_locally(request, receive, send)
+
+    async def _serve(self, scope: Scope, request: Message, receive: Receive, send: Send) -> None:
+        held: list[Message] = []
+        size = 0
+
+        async def hold(message: Message) -> None:
+            nonlocal size
+            size += len(message.get("body", b""))
+            _serving.check_held_reply(scope, size)
+            held.append(message)
 
         async def send_with_reports(message: Message) -> None:
-            nonlocal started
             if message["type"] == "http.response.start":
-                started = True
-                if scope:
-                    headers = [header for header in message.get("headers", ()) if header[0].lower() != _BRANCH]
-                    status, branch = _serving.close_scope(scope, message["status"])
-                    message = {**message, "status": status, "headers": [*headers, (_BRANCH, branch.encode())]}
+                headers = [header for header in message.get("headers", ()) if header[0].lower() != _BRANCH]
+                status, branch = _serving.close_scope(scope, message["status"])
+                message = {**message, "status": status, "headers": [*headers, (_BRANCH, branch.encode())]}
             await send(message)
 
         try:
-            # Also without a scope, because a server may start a request in a copy of the previous one's context.
             with entered(scope):
-                await self._app(request, receive, send_with_reports)
+                await self._app(request, receive, hold)
         except Exception as error:
-            if started or not (scope or isinstance(error, Refusal)):
-                raise
-            if scope:
-                scope.fail_with(error)
+            scope.fail_with(error)
             await _reply(send_with_reports, _serving.failed(error))
             if not isinstance(error, Refusal):
                 raise
+        else:
+            for message in held:
+                await send_with_reports(message)
+
+    async def _serve_locally(self, request: Message, receive: Receive, send: Send) -> None:
+        started = False
+
+        async def note_and_send(message: Message) -> None:
+            nonlocal started
+            started |= message["type"] == "http.response.start"
+            await send(message)
+
+        try:
+            # A server may start a request in a copy of the previous one's context.
+            with entered(None):
+                await self._app(request, receive, note_and_send)
+        except Refusal as refusal:
+            if started:
+                raise
+            await _reply(send, _serving.failed(refusal))
 
 
 def _take_headers(request: Message) -> dict[str, str]:

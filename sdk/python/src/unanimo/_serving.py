@@ -1,4 +1,8 @@
-"""The part of serving a call that ASGI and WSGI share: the request's headers, and the reply's."""
+"""The part of serving a call that ASGI and WSGI share: the request's headers, and the reply's.
+
+Frameworks run code after they have replied, such as a teardown that commits a session. So both middlewares hold the
+reply of a transaction's call until the application has returned, and its reports cover that code, too.
+"""
 
 import json
 from collections.abc import Mapping
@@ -13,6 +17,7 @@ from ._wire import Context, Failure
 _IDLE = Failure("", "the handler has neither joined nor made a call: if it only reads, call unanimo.only_reads()")
 _REDIRECTED = Failure("failed", "a handler that has joined or made a call cannot redirect: reply with another status")
 _REDIRECTS = (301, 302, 303, 307, 308)
+_MAX_REPLY_MIB = 64
 
 
 def open_scope(headers: Mapping[str, str], cluster: str) -> Scope | None:
@@ -27,6 +32,16 @@ def open_scope(headers: Mapping[str, str], cluster: str) -> Scope | None:
     if not _wire.is_call_number(headers.get(_wire.CALL, "")):
         raise ValueError(f"the number of the call is missing or damaged: pass the header {_wire.CALL} on unchanged")
     return Scope(context, headers[_wire.CALL], headers.get(_wire.PATH, ""))
+
+
+def check_held_reply(scope: Scope, size: int) -> None:
+    """Ends a stream that would otherwise be held forever."""
+    if size > _MAX_REPLY_MIB << 20:
+        text = f"the reply has more than {_MAX_REPLY_MIB} MiB: call this route outside of the transaction"
+        raise scope.fail(Failure("failed", text))
+    if scope.remaining().remaining_ms == 0:
+        text = "the deadline has passed before the reply: give the transaction a timeout that covers all calls"
+        raise scope.fail(Failure("deadline", text))
 
 
 def close_scope(scope: Scope, status: int) -> tuple[int, str]:

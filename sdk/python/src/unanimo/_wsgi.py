@@ -2,7 +2,7 @@
 
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from http import HTTPStatus
 from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -10,6 +10,8 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from . import _guards, _serving, _settings, _wire
 from ._errors import Refusal
 from ._scope import Scope, entered
+
+type Headers = list[tuple[str, str]]
 
 _VARIABLES = {name: "HTTP_" + name.upper().replace("-", "_") for name in _wire.REQUEST_HEADERS}
 
@@ -35,41 +37,53 @@ class WSGIMiddleware:
         except Refusal as refusal:
             return _reply(start_response, _serving.failed(refusal))
 
-    def _serve(self, scope: Scope, environ: WSGIEnvironment, start_response: StartResponse) -> Iterator[bytes]:
-        def start_with_reports(
-            status: str, headers: list[tuple[str, str]], exc_info: Any = None, /
-        ) -> Callable[[bytes], object]:
-            others = [header for header in headers if header[0].lower() != _wire.BRANCH]
-            code, branch = _serving.close_scope(scope, int(status[:3]))
-            if code != int(status[:3]):
-                status = f"{code} {HTTPStatus(code).phrase}"
-            return start_response(status, [*others, (_wire.BRANCH, branch)], exc_info)
-
-        body: Iterable[bytes] = ()
+    def _serve(self, scope: Scope, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
         try:
-            with entered(scope):
-                body = self._app(environ, start_with_reports)
-                chunks = iter(body)
-            while True:
-                # The server's thread must not keep the scope between two chunks.
-                with entered(scope):
-                    chunk = next(chunks, None)
-                if chunk is None:
-                    break
-                yield chunk
+            status, headers, body = self._run(scope, environ)
         except Exception as error:
             scope.fail_with(error)
-            problem = _reply(start_with_reports, _serving.failed(error))
+            problem = _serving.failed(error)
+            status, headers, body = _status_line(problem.status), problem.headers, problem.body
             if not isinstance(error, Refusal):
                 traceback.print_exception(error, file=environ["wsgi.errors"])
-            yield from problem
-        finally:
-            if hasattr(body, "close"):
-                with entered(scope):
-                    body.close()
+        code, branch = _serving.close_scope(scope, int(status[:3]))
+        if code != int(status[:3]):
+            status = _status_line(HTTPStatus(code))
+        others = [header for header in headers if header[0].lower() != _wire.BRANCH]
+        start_response(status, [*others, (_wire.BRANCH, branch)])
+        return [body]
+
+    def _run(self, scope: Scope, environ: WSGIEnvironment) -> tuple[str, Headers, bytes]:
+        """Runs the application to its end, and returns its reply."""
+        starts: list[tuple[str, Headers]] = []
+        body = bytearray()
+
+        def hold(chunk: bytes) -> None:
+            body.extend(chunk)
+            _serving.check_held_reply(scope, len(body))
+
+        def start(status: str, headers: Headers, exc_info: Any = None) -> Callable[[bytes], None]:
+            if exc_info and body:
+                raise exc_info[1]
+            starts.append((status, headers))
+            return hold
+
+        with entered(scope):
+            chunks = self._app(environ, start)
+            try:
+                for chunk in chunks:
+                    hold(chunk)
+            finally:
+                if hasattr(chunks, "close"):
+                    chunks.close()
+        return *starts[-1], bytes(body)
+
+
+def _status_line(status: HTTPStatus) -> str:
+    return f"{status.value} {status.phrase}"
 
 
 def _reply(start_response: StartResponse, problem: _serving.Problem) -> list[bytes]:
     """Replies for the exception that is being handled. The server raises that again if the headers have left."""
-    start_response(f"{problem.status.value} {problem.status.phrase}", problem.headers, sys.exc_info())
+    start_response(_status_line(problem.status), problem.headers, sys.exc_info())
     return [problem.body]
