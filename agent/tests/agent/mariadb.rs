@@ -79,6 +79,7 @@ async fn an_agent_leaves_the_tickets_of_another_database_with_the_same_names() {
         wait_until("a void in south", async || !is_prepared(&mut admin, &own).await).await;
     }
     assert!(is_prepared(&mut admin, &foreign).await);
+    assert_ne!(claim(&south, foreign).await, Decision::Commit);
 
     let ticket = Call::join(&south, &south_url, TIMEOUT).await.prepare().await;
     assert_eq!(claim(&south, ticket).await, Decision::Commit);

@@ -292,11 +292,49 @@ async fn an_agent_commits_over_tls_and_counts_it() {
     assert_eq!(claim(&cluster, ticket).await, Decision::Commit);
     assert_eq!(database.sales().await, 1);
     wait_until("the commit in the metrics", async || {
-        let (mut stream, mut page) = (TcpStream::connect(&metrics).await.unwrap(), String::new());
-        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-        stream.read_to_string(&mut page).await.unwrap();
-        page.lines()
-            .any(|line| line.contains(r#"outcome="committed""#) && line.ends_with(" 1"))
+        count_commits(&metrics).await == 1
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_cannot_end_is_not_acknowledged_and_delays_no_other() {
+    let (database, cluster) = (Database::start().await, TestCluster::start().await.unwrap());
+    let ports = PortBlock::claim().unwrap();
+    let metrics = ports.address(0);
+    let _agent = start(agent(&cluster, &database.url("agent")).args(["--metrics", &metrics])).await;
+    let stuck = database.prepare(&begin(&cluster, TIMEOUT).await.1, SELL).await;
+    let pin = format!(
+        "create table pins (ticket text); insert into pins values ('{stuck}'); grant select on pins to agent; \
+         create function pin() returns trigger language plpgsql as \
+         $$ begin if old.ticket in (select ticket from pins) then raise 'pinned'; end if; return old; end $$; \
+         create trigger pin before delete on unanimo_claims for each row execute function pin()"
+    );
+    database.admin.batch_execute(&pin).await.unwrap();
+    assert_eq!(claim(&cluster, stuck).await, Decision::Commit);
+    let other = database.prepare(&begin(&cluster, TIMEOUT).await.1, SELL).await;
+    assert_eq!(claim(&cluster, other).await, Decision::Commit);
+    assert_eq!(database.sales().await, 2);
+    wait_until("the end of the other commit", async || {
+        database.count("unanimo_claims").await == 1 && count_commits(&metrics).await > 0
+    })
+    .await;
+    assert_eq!(count_commits(&metrics).await, 1);
+
+    // An operator's `settle` has deleted these rows, and was interrupted.
+    let settle = "delete from pins; delete from unanimo_claims; delete from unanimo_ticket_marks";
+    database.admin.batch_execute(settle).await.unwrap();
+    wait_until("the end of both commits", async || {
+        count_commits(&metrics).await == 2
+    })
+    .await;
+}
+
+/// The number of finished commits, from an agent's metrics at this address.
+async fn count_commits(address: &str) -> u32 {
+    let (mut stream, mut page) = (TcpStream::connect(address).await.unwrap(), String::new());
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
+    stream.read_to_string(&mut page).await.unwrap();
+    let line = page.lines().find(|line| line.contains(r#"outcome="committed""#));
+    line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
 }

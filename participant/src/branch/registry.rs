@@ -261,7 +261,8 @@ impl Branches {
         self.step(transaction, BranchInput::Applied, Requester::Internal);
     }
 
-    /// Repeats the commit of a branch, which a new generation of a shared journal may lack.
+    /// Repeats the commit of a branch, which a sync has left out, or a new generation of a shared journal may
+    /// lack.
     pub(super) fn repeat_commit(self: &Arc<Self>, transaction: TransactionId) {
         if let Some(decision) = self.inspect(transaction, |entry| entry?.pending_decision()) {
             let redo = decision.redo.into_bytes();

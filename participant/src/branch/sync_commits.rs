@@ -10,10 +10,11 @@ use super::Dependencies;
 use super::registry::Branches;
 use crate::journal::BranchJournal;
 use crate::lifecycle::Lifecycle;
-use crate::resource_manager::PendingSync;
+use crate::resource_manager::{PendingSync, ResourceCalls};
 
 pub(crate) struct CommitSyncer {
     branches: Arc<Branches>,
+    calls: Arc<ResourceCalls>,
     pending: Arc<PendingSync>,
     linger: Duration,
     journal: Arc<dyn BranchJournal>,
@@ -24,6 +25,7 @@ impl CommitSyncer {
     pub(crate) fn new(branches: &Arc<Branches>, dependencies: &Dependencies) -> Self {
         Self {
             branches: Arc::clone(branches),
+            calls: Arc::clone(&dependencies.calls),
             pending: Arc::clone(&dependencies.pending_sync),
             linger: dependencies.options.sync_after,
             journal: Arc::clone(&dependencies.journal),
@@ -74,6 +76,9 @@ impl CommitSyncer {
         };
         for commit in commits {
             match synced.map(|synced| shared_commit_witness(commit.generation, synced)) {
+                _ if self.calls.is_unsynced(commit.transaction) => {
+                    self.branches.repeat_commit(commit.transaction)
+                }
                 Some(None) => self.branches.repeat_commit(commit.transaction),
                 synced_at => self
                     .branches

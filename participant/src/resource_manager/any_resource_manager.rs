@@ -54,6 +54,7 @@ pub(crate) trait AnyResourceManager: Send + Sync + 'static {
         &self,
         transaction: TransactionId,
     ) -> BoxFuture<'_, Result<Vec<LockHolder>, ResourceError>>;
+    fn is_unsynced(&self, transaction: TransactionId) -> bool;
     fn waits_for_locks(&self) -> bool;
     fn binding_table(&self) -> Option<Arc<dyn BindingTable>>;
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>>;
@@ -130,6 +131,10 @@ impl<R: ResourceManager> AnyResourceManager for R {
         transaction: TransactionId,
     ) -> BoxFuture<'_, Result<Vec<LockHolder>, ResourceError>> {
         ResourceManager::lock_holders(self, transaction).boxed()
+    }
+
+    fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        ResourceManager::is_unsynced(self, transaction)
     }
 
     fn waits_for_locks(&self) -> bool {

@@ -363,6 +363,14 @@ pub trait ResourceManager: Send + Sync + 'static {
         ready(Err(ResourceError::failed(missing)))
     }
 
+    /// Whether [`sync`](Self::sync) has left out a commit, so that its failure does not delay the others. The
+    /// participant then repeats that commit.
+    #[doc(hidden)]
+    fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        let _ = transaction;
+        false
+    }
+
     /// Releases everything that is held for the transaction. Returns `Ok` even if nothing is held. The redo
     /// is absent if no call for the transaction has returned Yes, or if after a restart only
     /// [`prepared`](Self::prepared) lists the transaction.

@@ -477,12 +477,16 @@ impl ResourceCalls {
             }
         };
         match self.supervisor.attempt(transaction, what.name(), call).await {
-            Ok(()) => Some(true),
+            Ok(()) => Some(!self.is_unsynced(transaction)),
             Err(CallFailure::Failed(_)) => None,
             Err(CallFailure::Unavailable(_) | CallFailure::Panicked(_) | CallFailure::PromiseLost(_)) => {
                 Some(false)
             }
         }
+    }
+
+    pub(crate) fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        self.manager.is_unsynced(transaction)
     }
 
     pub(crate) fn waits_for_locks(&self) -> bool {

@@ -9,14 +9,14 @@
 //!
 //! A committed ticket is durable and has released its locks, so nobody waits for the end of its reservation.
 //! That is left to [`sync`](ResourceManager::sync), where many reservations share one SQL transaction.
+//! If that fails for one of them, the participant repeats its commit, and acknowledges the others.
 
 mod sweep;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::TryFutureExt as _;
 use futures::future::{join_all, try_join_all};
 use unanimo_core::Vote;
 use unanimo_core::ticket::{Claim, ClaimReading, Ticket, TicketRow};
@@ -40,7 +40,7 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
         tickets: &[&Ticket],
     ) -> impl Future<Output = Result<u64, BoxError>> + Send;
 
-    /// Deletes the rows of claims, and their marks. Returns the number of marks.
+    /// Deletes the rows of claims, and their marks. Returns the number of rows that had no mark.
     fn delete_claims(
         &self,
         sql: &mut Self::Connection,
@@ -50,11 +50,12 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
     /// The participant's prepared tickets, each with its age, or with zero if the server does not know that.
     fn list(&self) -> impl Future<Output = Result<Vec<(Ticket, Duration)>, ResourceError>> + Send;
 
-    /// Those of the tickets that are prepared, with the whole work of their calls.
+    /// Those of the tickets that are prepared in this database, with the whole work of their calls.
     fn find_prepared(
         &self,
+        sql: &mut Self::Connection,
         tickets: &[&Ticket],
-    ) -> impl Future<Output = Result<BTreeSet<Ticket>, ResourceError>> + Send;
+    ) -> impl Future<Output = Result<BTreeSet<Ticket>, BoxError>> + Send;
 
     /// The claimed tickets of a transaction that have no mark, read at one instant.
     fn unmarked(
@@ -109,7 +110,7 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
         if !has_row && batch.len() > 1 {
             return Err("a ticket is void, so each claim runs alone".into());
         }
-        let prepared = self.0.find_prepared(&tickets).await?;
+        let prepared = self.0.find_prepared(sql, &tickets).await?;
         let read = |ticket: &Ticket| ClaimReading {
             has_row,
             is_prepared: prepared.contains(ticket),
@@ -123,7 +124,7 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
     async fn confirm(&self, sql: &mut S::Connection, batch: &[BatchEntry<Claim>]) -> Result<(), BoxError> {
         let tickets = tickets_of(batch);
         // A restore can undo a ticket's commit. Without its claim the sweep would then roll it back.
-        if !tickets.is_empty() && self.0.delete_claims(sql, &tickets).await? < tickets.len() as u64 {
+        if !tickets.is_empty() && self.0.delete_claims(sql, &tickets).await? > 0 {
             return Err("a claimed ticket is not committed".into());
         }
         Ok(())
@@ -141,8 +142,16 @@ impl<S: TicketStore> BatchReservation<S::Connection> for Claims<S> {
 pub struct Agent<M, S> {
     reservations: M,
     store: S,
-    /// The transactions whose tickets are committed, and whose reservations wait for `sync`.
-    unconfirmed: Mutex<BTreeSet<TransactionId>>,
+    /// The transactions whose tickets are committed, and whose reservations have not ended.
+    unconfirmed: Mutex<BTreeMap<TransactionId, Unconfirmed>>,
+}
+
+/// The call that is going to end a reservation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unconfirmed {
+    UntilSync,
+    /// The attempt in `sync` has failed.
+    UntilRepeatedCommit,
 }
 
 impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
@@ -160,7 +169,7 @@ impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
         self.store.clone()
     }
 
-    fn unconfirmed(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
+    fn unconfirmed(&self) -> MutexGuard<'_, BTreeMap<TransactionId, Unconfirmed>> {
         self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -182,19 +191,11 @@ impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
         Ok(!ended.is_empty())
     }
 
-    /// Ends a reservation that `commit` has left.
-    async fn confirm_late(&self, transaction: TransactionId) -> Result<(), ResourceError> {
-        let confirm = || self.reservations.commit(transaction, Bytes::new());
-        if confirm().await.is_err() {
-            match self.commit_tickets(transaction).and_then(|_| confirm()).await {
-                // The data was replaced, so the generation has changed. The participant then repeats the
-                // commit, which sets only this branch aside.
-                Ok(_) | Err(ResourceError::Failed { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
+    /// Ends the reservation of a transaction whose tickets are committed.
+    async fn confirm(&self, transaction: TransactionId) -> Result<Durable, ResourceError> {
+        let durable = self.reservations.commit(transaction, Bytes::new()).await?;
         self.unconfirmed().remove(&transaction);
-        Ok(())
+        Ok(durable)
     }
 }
 
@@ -207,20 +208,32 @@ impl<M: ResourceManager, S: TicketStore> ResourceManager for Agent<M, S> {
         self.reservations.prepare(transaction, operation).await
     }
 
-    async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+    async fn commit(&self, transaction: TransactionId, _: Bytes) -> Result<Durable, ResourceError> {
         // Without a claim, only the reservation shows whether the promise is lost.
         if !self.commit_tickets(transaction).await? {
-            return self.reservations.commit(transaction, redo).await;
+            return self.confirm(transaction).await;
         }
-        self.unconfirmed().insert(transaction);
+        self.unconfirmed().insert(transaction, Unconfirmed::UntilSync);
         Ok(Durable::AfterSync)
     }
 
     async fn sync(&self) -> Result<(), ResourceError> {
-        let transactions = self.unconfirmed().clone();
-        // Not `try_join_all`, which would drop calls that lead a batch.
-        let confirmed = join_all(transactions.into_iter().map(|id| self.confirm_late(id))).await;
-        confirmed.into_iter().collect()
+        let mut due = self.unconfirmed().clone();
+        due.retain(|_, until| *until == Unconfirmed::UntilSync);
+        let confirm = async |transaction| {
+            // The repeated commit reports the error, under its own transaction.
+            if self.confirm(transaction).await.is_err()
+                && let Some(until) = self.unconfirmed().get_mut(&transaction)
+            {
+                *until = Unconfirmed::UntilRepeatedCommit;
+            }
+        };
+        join_all(due.into_keys().map(confirm)).await;
+        Ok(())
+    }
+
+    fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        self.unconfirmed().contains_key(&transaction)
     }
 
     async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
@@ -245,7 +258,9 @@ impl<M: ResourceManager, S: TicketStore> ResourceManager for Agent<M, S> {
 
     async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
         self.store.delete_settled(transaction).await?;
-        self.reservations.settle(transaction, settlement).await
+        self.reservations.settle(transaction, settlement).await?;
+        self.unconfirmed().remove(&transaction);
+        Ok(())
     }
 
     fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {

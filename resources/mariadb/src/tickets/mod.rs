@@ -36,6 +36,10 @@ const HOLD_LOCK: &str = "do case \
      when connection_id() in (is_used_lock(concat(@name, 0)), is_used_lock(concat(@name, 1)), is_used_lock(concat(@name, 2))) then 0 \
      when get_lock(concat(@name, 0), 0) then 0 when get_lock(concat(@name, 1), 0) then 0 else get_lock(concat(@name, 2), 0) end";
 
+/// A condition on a row of `unanimo_claims claims`.
+const HAS_NO_MARK: &str = "not exists (select 1 from unanimo_ticket_marks marks \
+     where marks.participant = claims.participant and marks.ticket = claims.ticket)";
+
 /// The tickets of one participant.
 #[derive(Clone)]
 pub struct MariaDbTickets {
@@ -154,10 +158,10 @@ impl TicketStore for MariaDbTickets {
 
     async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<u64, BoxError> {
         let count = format!(
-            "select count(*) from unanimo_ticket_marks where {}",
+            "select count(*) from unanimo_claims claims where {} and {HAS_NO_MARK}",
             self.rows(tickets)
         );
-        let marks = sql.query_first(count).await?.unwrap_or_default();
+        let unmarked = sql.query_first(count).await?.unwrap_or_default();
         // One statement for each key, because a scan would wait for the marks of prepared tickets.
         let delete = |ticket: &&Ticket| {
             let row = self.rows(&[*ticket]);
@@ -165,7 +169,7 @@ impl TicketStore for MariaDbTickets {
         };
         sql.query_drop(tickets.iter().map(delete).collect::<Vec<_>>().join("; "))
             .await?;
-        Ok(marks)
+        Ok(unmarked)
     }
 
     async fn list(&self) -> Result<Vec<(Ticket, Duration)>, ResourceError> {
@@ -186,16 +190,23 @@ impl TicketStore for MariaDbTickets {
             .collect())
     }
 
-    async fn find_prepared(&self, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, ResourceError> {
-        let wanted: BTreeSet<_> = tickets.iter().copied().collect();
+    async fn find_prepared(&self, _: &mut Sql, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, BoxError> {
+        // The server lists the branches of all its databases. Only a ticket's own has its uncommitted mark.
+        let query = format!(
+            "set transaction isolation level read uncommitted; start transaction read only; \
+             select ticket from unanimo_ticket_marks where {}; commit",
+            self.rows(tickets)
+        );
+        let marked = BTreeSet::from_iter(self.database.execute::<String>(&query).await?);
         let listed = self.list().await?.into_iter().map(|(ticket, _)| ticket);
-        Ok(listed.filter(|ticket| wanted.contains(ticket)).collect())
+        Ok(listed
+            .filter(|ticket| marked.contains(&ticket.to_string()))
+            .collect())
     }
 
     async fn unmarked(&self, transaction: TransactionId) -> Result<Vec<Ticket>, ResourceError> {
         let query = format!(
-            "select ticket from unanimo_claims claims where {} and not is_void and not exists (select 1 from unanimo_ticket_marks marks \
-             where marks.participant = claims.participant and marks.ticket = claims.ticket)",
+            "select ticket from unanimo_claims claims where {} and not is_void and {HAS_NO_MARK}",
             self.rows_of(transaction)
         );
         let tickets: Vec<String> = self.database.read(&query).await?;
@@ -260,7 +271,10 @@ impl TicketStore for MariaDbTickets {
             }
             sleep(DETACH_DELAY).await;
             // The pause lets another agent finish, which may be ending the same ticket.
-            if !is_mysql && self.find_prepared(&[ticket]).await?.is_empty() && self.is_alive(ticket).await? {
+            if !is_mysql
+                && !self.list().await?.iter().any(|(listed, _)| listed == ticket)
+                && self.is_alive(ticket).await?
+            {
                 self.reregister(&branch).await?;
             }
         }

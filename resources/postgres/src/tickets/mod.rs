@@ -26,9 +26,6 @@ use crate::server::{BATCH, Server, TIMEOUT};
 
 const ROUTINES: &str = include_str!("routines.sql");
 
-/// Makes a query fail on a standby, whose rows may be stale, and which lists no prepared transactions.
-const ON_PRIMARY: &str = "with on_primary as (delete from unanimo_claims where false)";
-
 /// The tickets of one participant.
 #[derive(Clone)]
 pub struct PostgresTickets {
@@ -140,8 +137,9 @@ impl TicketStore for PostgresTickets {
     }
 
     async fn delete_claims(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<u64, BoxError> {
-        let delete = "with claims as (delete from unanimo_claims where participant = $1 and ticket = any($2)) \
-                      delete from unanimo_ticket_marks where participant = $1 and ticket = any($2)";
+        let delete = "with claims as (delete from unanimo_claims where participant = $1 and ticket = any($2) returning ticket), \
+                      marks as (delete from unanimo_ticket_marks where participant = $1 and ticket = any($2) returning ticket) \
+                      select ticket from claims except select ticket from marks";
         Ok(sql.execute(delete, &[&self.owner, &texts(tickets)]).await?)
     }
 
@@ -161,18 +159,13 @@ impl TicketStore for PostgresTickets {
             .collect())
     }
 
-    async fn find_prepared(&self, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, ResourceError> {
+    async fn find_prepared(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, BoxError> {
         let prefix = self.prefix();
         let names: Vec<_> = tickets.iter().map(|ticket| format!("{prefix}{ticket}")).collect();
         // The subquery hides the list's length from the planner, which would plan each short list anew.
-        let query = format!(
-            "{ON_PRIMARY} select gid, transaction::text from pg_prepared_xacts \
-             where database = current_database() and gid in (select unnest((select $1::text[])))"
-        );
-        let rows = self
-            .server()
-            .look_up(&query, &[(&names, Type::TEXT_ARRAY)])
-            .await?;
+        let query = "select gid, transaction::text from pg_prepared_xacts \
+                     where database = current_database() and gid in (select unnest((select $1::text[])))";
+        let rows = sql.query(query, &[&names]).await?;
         let read = |row: &Row| {
             let ticket: Ticket = row.get::<_, &str>(0).strip_prefix(&prefix)?.parse().ok()?;
             // A service that has rolled back and begun again has prepared only a part of the call's work.
@@ -182,15 +175,14 @@ impl TicketStore for PostgresTickets {
     }
 
     async fn unmarked(&self, transaction: TransactionId) -> Result<Vec<Ticket>, ResourceError> {
-        // The subqueries keep the server to one plan.
-        let query = format!(
-            "{ON_PRIMARY} select ticket from unanimo_claims claims where participant = (select $1::text) \
+        // The `delete` fails on a standby, whose rows may be stale. The subqueries keep the server to one plan.
+        let query = "with on_primary as (delete from unanimo_claims where false) \
+             select ticket from unanimo_claims claims where participant = (select $1::text) \
              and ticket > (select $2::text) and ticket < (select $3::text) and not is_void and not exists \
-             (select from unanimo_ticket_marks marks where marks.participant = claims.participant and marks.ticket = claims.ticket offset 0)"
-        );
+             (select from unanimo_ticket_marks marks where marks.participant = claims.participant and marks.ticket = claims.ticket offset 0)";
         let [above, below] = bounds(transaction);
         let values = [&self.owner, &above, &below].map(|text| (text as _, Type::TEXT));
-        let rows = self.server().look_up(&query, &values).await?;
+        let rows = self.server().look_up(query, &values).await?;
         Ok(rows
             .iter()
             .filter_map(|row| row.get::<_, &str>(0).parse().ok())
