@@ -106,6 +106,10 @@ impl<M: ResourceManager> ResourceManager for DecisionTimes<M> {
         }))
     }
 
+    fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        self.manager.is_unsynced(transaction)
+    }
+
     fn waits_for_locks(&self) -> bool {
         self.manager.waits_for_locks()
     }

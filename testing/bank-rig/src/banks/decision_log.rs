@@ -157,6 +157,10 @@ impl<R: ResourceManager> ResourceManager for DecisionLog<R> {
         Some(Arc::new(PromiseLog::new(inner, promises, refusals, operations)))
     }
 
+    fn is_unsynced(&self, transaction: TransactionId) -> bool {
+        self.inner.is_unsynced(transaction)
+    }
+
     fn waits_for_locks(&self) -> bool {
         self.inner.waits_for_locks()
     }
