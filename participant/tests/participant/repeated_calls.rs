@@ -205,7 +205,7 @@ async fn the_reply_to_another_call_dooms_the_transaction() {
     );
 }
 
-/// A leader of the previous release drops receipts, and its participants ignore call numbers.
+/// A leader below level 6 drops receipts, and its participants ignore call numbers.
 #[tokio::test]
 async fn transactions_commit_during_an_upgrade() {
     let world = World::new();

@@ -280,7 +280,7 @@ async fn adoption_adds_no_table_to_a_publication() {
     assert_eq!(world.layout().await, before);
 }
 
-/// The previous release creates a participant's tables without the advisory lock.
+/// The release f678d421 creates a participant's tables without the advisory lock.
 #[tokio::test]
 async fn a_table_that_the_previous_release_is_creating_is_adopted() {
     let mut world = World::new(Dialect::Postgres, "raced").await;

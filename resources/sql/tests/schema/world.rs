@@ -92,7 +92,7 @@ impl World {
         Session::connect(self.dialect, &format!("{scheme}://{}@{address}", self.name)).await
     }
 
-    /// Creates the tables as the previous release does.
+    /// Creates the tables as the release f678d421 does.
     pub(crate) async fn create_released_tables(&mut self) {
         let mut script = match self.dialect {
             Dialect::Postgres => include_str!("f678d421.postgres.sql"),

@@ -1,4 +1,4 @@
-//! Records without a prepared transaction. A crash leaves them behind, and so does the previous release,
+//! Records without a prepared transaction. A crash leaves them behind, and so does the release f678d421,
 //! whose branches may write their record before their operation.
 
 use std::sync::Arc;
@@ -94,7 +94,7 @@ async fn an_unused_record_promises_nothing_and_is_replaced_or_deleted_with_its_c
     assert_eq!(world.taken().await, [2]);
 }
 
-/// Between the commit of its record and its `begin`, a branch of the previous release holds its lock for the
+/// Between the commit of its record and its `begin`, a branch of the release f678d421 holds its lock for the
 /// session.
 #[tokio::test]
 async fn a_record_is_left_alone_while_a_session_holds_the_lock_of_its_branch() {
