@@ -18,6 +18,8 @@ mod write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use unanimo_harness::Flavor;
+
 fn main() -> ExitCode {
     let Some(folder) = std::env::args_os().nth(1).map(PathBuf::from) else {
         eprintln!("usage: stored-data FOLDER");
@@ -27,6 +29,8 @@ fn main() -> ExitCode {
         eprintln!("cannot create {}: {error}", folder.display());
         return ExitCode::FAILURE;
     }
-    write::write(&folder);
+    for flavor in [Flavor::MariaDb, Flavor::MySql] {
+        write::write(&folder.join(servers::name_of(flavor)), flavor);
+    }
     ExitCode::SUCCESS
 }

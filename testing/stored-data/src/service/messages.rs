@@ -5,12 +5,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::task::JoinHandle;
 use unanimo_messages::{
-    BoxError, Connection as _, Consumer, ConsumerOptions, Event, Inbox, Message, OffsetStore, Outbox,
-    Unreadable,
+    BoxError, Connection as _, Consumer, ConsumerOptions, Event, EventWithHeaders, Inbox, Message,
+    OffsetStore, Outbox, Unreadable,
 };
 
 use super::broker::Subscription;
 use super::{Connector, Effects as _};
+use crate::facts::Headers;
 
 pub(crate) const CONSUMER: &str = "billing";
 pub(crate) const PARTITION: &str = "orders/0";
@@ -32,8 +33,17 @@ pub(crate) fn message(id: &str) -> Message {
     }
 }
 
-pub(crate) fn unreadable() -> Unreadable {
+pub(crate) fn with_headers(id: &str, headers: &Headers) -> Message {
+    Message {
+        content_type: headers.content_type.clone(),
+        headers: headers.others.clone(),
+        ..message(id)
+    }
+}
+
+pub(crate) fn unreadable(headers: &Headers) -> Unreadable {
     Unreadable {
+        headers: headers.others.clone(),
         reason: "it has no id".to_owned(),
         id: "position 9".to_owned(),
         topic: "orders".to_owned(),
@@ -86,14 +96,26 @@ pub(crate) async fn mark(database: &impl Connector, consumer: &str, message: &Me
     is_new
 }
 
-pub(crate) async fn send(database: &impl Connector, topic: &str, key: &str, payload: &str) {
+pub(crate) async fn send(
+    database: &impl Connector,
+    topic: &str,
+    key: &str,
+    payload: &str,
+    headers: &Headers,
+) {
     let mut sql = database.connect().await.unwrap();
     sql.begin().await.unwrap();
-    let event = Event {
+    let mut event = EventWithHeaders::from(Event {
         key,
         kind: "Sent",
         payload: payload.as_bytes(),
-    };
+    });
+    if let Some(content_type) = &headers.content_type {
+        event = event.content_type(content_type);
+    }
+    for (name, value) in &headers.others {
+        event = event.header(name, value);
+    }
     Outbox::new(topic).send(&mut sql, event).await.unwrap();
     sql.commit().await.unwrap();
 }

@@ -1,12 +1,14 @@
-//! The service that wrote the data and that opens it. It uses only documented interfaces. Each of its effects
-//! is a row of the table `effects`, which has no key, so that a repeated effect shows.
+//! The service that wrote the data and that opens it. It uses only documented interfaces, and the agent's.
+//! Each of its effects is a row of the table `effects`, which has no key, so that a repeated effect shows.
 
+pub(crate) mod answers;
 pub(crate) mod broker;
 mod gate;
 pub(crate) mod http;
 pub(crate) mod messages;
 pub(crate) mod participants;
 pub(crate) mod saga;
+pub(crate) mod tickets;
 
 use mysql_async::prelude::Queryable as _;
 use unanimo_messages::{

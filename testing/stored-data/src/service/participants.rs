@@ -22,7 +22,7 @@ use super::messages::message;
 use super::{MARIADB_RECORD, POSTGRES_RECORD};
 use crate::servers::Server;
 
-const CLUSTER: &str = "stored";
+pub(super) const CLUSTER: &str = "stored";
 
 #[derive(Clone, Copy)]
 pub(crate) struct Member {
@@ -54,7 +54,8 @@ pub(crate) const MEMBERS: [Member; 7] = [
 /// One more member, whose late vote keeps the others in doubt.
 pub(crate) const GATE: Member = member("gate", true, false, true);
 
-/// A prepared transaction on PostgreSQL waits until this number has reached the `stage` of its operation.
+/// A prepared transaction on PostgreSQL waits until this number has reached the `stage` of its operation. For
+/// an item that begins with `flaky` it fails instead.
 pub(crate) static STAGE: LazyLock<watch::Sender<u8>> = LazyLock::new(|| watch::Sender::new(0));
 
 #[derive(Deserialize)]
@@ -88,6 +89,14 @@ impl Order {
         format!("{} {} {verb}", self.member, self.item)
     }
 
+    /// A Yes, which has a result if the item begins with `result`.
+    fn vote(&self) -> Vote {
+        match self.item.starts_with("result") {
+            true => Vote::yes(self.effect("promised")),
+            false => Vote::Yes,
+        }
+    }
+
     /// Marks a message and sends one, so that a branch in doubt has locks in the tables of the inbox and the
     /// outbox.
     async fn exchange_messages(&self, sql: &mut impl unanimo_messages::Sql) -> Result<(), BoxError> {
@@ -103,6 +112,9 @@ impl Order {
 }
 
 async fn sell_on_postgres(sql: &mut unanimo_postgres::Sql, order: Order) -> Result<Vote, BoxError> {
+    if order.item.starts_with("flaky") && *STAGE.borrow() < order.stage {
+        return Err("the service has a defect".into());
+    }
     STAGE
         .subscribe()
         .wait_for(|stage| *stage >= order.stage)
@@ -110,13 +122,13 @@ async fn sell_on_postgres(sql: &mut unanimo_postgres::Sql, order: Order) -> Resu
         .map(drop)?;
     sql.execute(POSTGRES_RECORD, &[&order.effect("sold")]).await?;
     order.exchange_messages(sql).await?;
-    Ok(Vote::Yes)
+    Ok(order.vote())
 }
 
 async fn sell_on_mariadb(mut sql: unanimo_mariadb::Sql, order: Order) -> Result<Vote, BoxError> {
     sql.exec_drop(MARIADB_RECORD, (order.effect("sold"),)).await?;
     order.exchange_messages(&mut sql).await?;
-    Ok(Vote::Yes)
+    Ok(order.vote())
 }
 
 pub(crate) struct Stock;
@@ -126,7 +138,7 @@ impl unanimo_postgres::Reservation for Stock {
 
     async fn reserve(&self, sql: &mut unanimo_postgres::Sql, order: &Order) -> Result<Vote, BoxError> {
         sql.execute(POSTGRES_RECORD, &[&order.effect("reserved")]).await?;
-        Ok(Vote::Yes)
+        Ok(order.vote())
     }
 
     async fn confirm(&self, sql: &mut unanimo_postgres::Sql, order: &Order) -> Result<(), BoxError> {
@@ -146,7 +158,7 @@ impl unanimo_mariadb::Reservation for Stock {
 
     async fn reserve(&self, sql: &mut unanimo_mariadb::Sql, order: &Order) -> Result<Vote, BoxError> {
         sql.exec_drop(MARIADB_RECORD, (order.effect("reserved"),)).await?;
-        Ok(Vote::Yes)
+        Ok(order.vote())
     }
 
     async fn confirm(&self, sql: &mut unanimo_mariadb::Sql, order: &Order) -> Result<(), BoxError> {
@@ -203,6 +215,10 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn servers(&self) -> [&Server; 2] {
+        [&self.postgres, &self.mariadb]
+    }
+
     pub(crate) fn address(&self, index: u16) -> String {
         format!("{}:{}", self.host, self.ports.port(index))
     }
@@ -225,28 +241,30 @@ impl Cluster {
         });
     }
 
-    /// Starts a member at the port with this index, and waits until it is registered.
-    pub(crate) async fn start(&self, member: Member, index: u16) -> RunningMember {
-        let (cluster, name) = (CLUSTER.parse().unwrap(), member.name.parse().unwrap());
+    /// The options of a participant at the port with this index.
+    pub(super) fn options(&self, name: &str, has_folder: bool, index: u16) -> ParticipantOptions {
+        let (cluster, folder, name) = (
+            CLUSTER.parse().unwrap(),
+            self.folders.join(name),
+            name.parse().unwrap(),
+        );
         let (address, coordinators) = (self.address(index), [self.address(0)]);
-        let mut options = match member.has_folder {
-            true => ParticipantOptions::new(
-                cluster,
-                name,
-                address,
-                coordinators,
-                self.folders.join(member.name),
-            ),
+        let mut options = match has_folder {
+            true => ParticipantOptions::new(cluster, name, address, coordinators, folder),
             false => ParticipantOptions::without_folder(cluster, name, address, coordinators),
         };
         (options.in_flight, options.segment_bytes) = (16, 1 << 20);
+        options
+    }
+
+    /// Starts a member at the port with this index, and waits until it is registered.
+    pub(crate) async fn start(&self, member: Member, index: u16) -> RunningMember {
+        let options = self.options(member.name, member.has_folder, index);
         let url = self.server(member).url();
         let (participant, holds) = match member.is_postgres {
             true => Box::pin(start_on_postgres(member, &url, options)).await,
             false => Box::pin(start_on_mariadb(member, &url, options)).await,
         };
-        let registration = format!("the registration of {}", member.name);
-        wait_until(&registration, async || participant.statistics().registered).await;
         RunningMember {
             member,
             participant,
@@ -260,10 +278,20 @@ impl Cluster {
     }
 }
 
-async fn start_on_postgres(member: Member, url: &str, options: ParticipantOptions) -> (Participant, Holds) {
-    let mut database = PostgresOptions::new(url, &options);
+pub(super) async fn connect_postgres(url: &str, options: &ParticipantOptions) -> Postgres {
+    let mut database = PostgresOptions::new(url, options);
     (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
-    let postgres = Postgres::connect_with(database).await.unwrap();
+    Postgres::connect_with(database).await.unwrap()
+}
+
+pub(super) async fn connect_mariadb(url: &str, options: &ParticipantOptions) -> MariaDb {
+    let mut database = MariaDbOptions::new(url, options);
+    (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
+    MariaDb::connect_with(database).await.unwrap()
+}
+
+async fn start_on_postgres(member: Member, url: &str, options: ParticipantOptions) -> (Participant, Holds) {
+    let postgres = connect_postgres(url, &options).await;
     if member.name == GATE.name {
         let gate = AskedAtOnce(postgres.operation(sell_on_postgres));
         return (serve(options, gate).await, Holds::None);
@@ -280,9 +308,7 @@ async fn start_on_postgres(member: Member, url: &str, options: ParticipantOption
 }
 
 async fn start_on_mariadb(member: Member, url: &str, options: ParticipantOptions) -> (Participant, Holds) {
-    let mut database = MariaDbOptions::new(url, &options);
-    (database.lock_timeout, database.operation_timeout) = (PATIENCE, PATIENCE);
-    let mariadb = MariaDb::connect_with(database).await.unwrap();
+    let mariadb = connect_mariadb(url, &options).await;
     if !member.reserves {
         let xa = mariadb.xa().await.unwrap().operation(sell_on_mariadb);
         return (serve(options, xa).await, Holds::None);
@@ -292,10 +318,13 @@ async fn start_on_mariadb(member: Member, url: &str, options: ParticipantOptions
     (serve(options, stock).await, holds)
 }
 
-async fn serve(options: ParticipantOptions, manager: impl ResourceManager) -> Participant {
+/// Serves a participant, and waits until it is registered.
+pub(super) async fn serve(options: ParticipantOptions, manager: impl ResourceManager) -> Participant {
+    let registration = format!("the registration of {}", options.name);
     let listener = TcpListener::bind(&options.address).await.unwrap();
     let participant = Participant::start(options, manager).await.unwrap();
     let serving = participant.clone();
     tokio::spawn(async move { serving.serve(listener, pending::<()>()).await.unwrap() });
+    wait_until(&registration, async || participant.statistics().registered).await;
     participant
 }

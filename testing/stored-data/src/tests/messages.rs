@@ -1,25 +1,25 @@
 //! Messages, sagas and HTTP keys. The participants do not run here, so the tables are opened while branches
 //! in doubt have locks on them.
 
-use unanimo_harness::{PATIENCE, wait_until};
+use unanimo_harness::{Flavor, PATIENCE, wait_until};
 use unanimo_messages::saga::{Sagas, Status};
 use unanimo_messages::{
     DeadLetters, Inbox, MariaDbConnector, Message, PostgresConnector, Refusals, RelayOptions,
 };
 
-use super::{RELEASES, facts, load};
-use crate::facts::DatabaseFacts;
+use super::{facts, load, releases};
+use crate::facts::{DatabaseFacts, Headers};
 use crate::servers::{Server, scratch};
 use crate::service::broker::Broker;
 use crate::service::messages::{
-    CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, message, send, unreadable,
+    CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, message, send, unreadable, with_headers,
 };
 use crate::service::saga::{self, Order, SAGA};
 use crate::service::{self, Connector, http};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sagas_and_http_keys_continue_on_postgres() {
-    for release in RELEASES {
+    for release in releases() {
         let scratch = scratch();
         let server = load(release, Server::postgres(scratch.path())).await;
         check_all::<PostgresConnector>(&server, &facts(release).postgres).await;
@@ -28,9 +28,9 @@ async fn messages_sagas_and_http_keys_continue_on_postgres() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_sagas_and_http_keys_continue_on_mariadb() {
-    for release in RELEASES {
+    for release in releases() {
         let scratch = scratch();
-        let server = load(release, Server::mariadb(scratch.path())).await;
+        let server = load(release, Server::mariadb(scratch.path(), Flavor::under_test())).await;
         check_all::<MariaDbConnector>(&server, &facts(release).mariadb).await;
     }
 }
@@ -45,11 +45,11 @@ async fn check_all<D: Connector>(server: &Server, facts: &DatabaseFacts) {
     let database = started.await.expect("the start waits for a branch in doubt");
     marked_messages_are_duplicates(&database, facts).await;
     a_partition_resumes_at_its_first_gap(&database).await;
-    dead_letters_keep_their_content_and_order(&database, server).await;
+    dead_letters_keep_their_content_and_order(&database, server, &facts.headers).await;
     keys_replay_their_responses(&database, server, facts).await;
 
     // Sent before the relay starts, so that it could overtake the stored messages.
-    send(&database, "letters", "free", "third").await;
+    send(&database, "letters", "free", "third", &Headers::default()).await;
     let (broker, subscription) = Broker::new();
     let relay = broker.relay(&url).await;
     the_outbox_sends_in_order(&broker, &url, facts).await;
@@ -78,7 +78,11 @@ async fn a_partition_resumes_at_its_first_gap(database: &impl Connector) {
     assert_eq!(offsets.resume_at(PARTITION).await.unwrap(), Some(9));
 }
 
-async fn dead_letters_keep_their_content_and_order(database: &impl Connector, server: &Server) {
+async fn dead_letters_keep_their_content_and_order(
+    database: &impl Connector,
+    server: &Server,
+    headers: &Headers,
+) {
     let letters = DeadLetters::new(database.clone());
     let list = async || {
         let mut all = letters.list(0, 100).await.unwrap();
@@ -86,20 +90,23 @@ async fn dead_letters_keep_their_content_and_order(database: &impl Connector, se
         all
     };
     let [failed, other] = list().await.try_into().unwrap();
-    assert_eq!((&failed.message, failed.waiting), (&Ok(message("dead 1")), 1));
+    assert_eq!(
+        (&failed.message, failed.waiting),
+        (&Ok(with_headers("dead 1", headers)), 1)
+    );
     assert_eq!((failed.attempts, failed.next_attempt), (1, None));
     assert!(
         failed.error.contains("the printer is on fire"),
         "{}",
         failed.error
     );
-    assert_eq!(other.message, Err(unreadable()));
+    assert_eq!(other.message, Err(unreadable(headers)));
 
     let (broker, subscription) = Broker::new();
     let consumer = consume(database, subscription, false);
     // A redelivery is recognised, and a new message queues behind the stored ones.
     for id in ["dead 2", "dead 3"] {
-        broker.deliver(Ok(message(id)));
+        broker.deliver(Ok(with_headers(id, headers)));
     }
     wait_until("the acknowledgements", async || broker.is_empty()).await;
     assert_eq!(list().await[0].waiting, 2);
@@ -151,6 +158,8 @@ async fn the_outbox_sends_in_order(broker: &Broker, url: &str, facts: &DatabaseF
         assert_eq!((message.kind.as_str(), message.source.as_str()), ("Sent", "shop"));
         if let Some(id) = facts.unsent.get(&payload(&message)) {
             assert_eq!(&message.id, id);
+            assert_eq!(message.content_type, facts.headers.content_type);
+            assert_eq!(message.headers, facts.headers.others);
         }
     }
 }
@@ -165,7 +174,7 @@ async fn sagas_continue_with_their_keys(database: &impl Connector, server: &Serv
         (waiting.status, waiting.step.as_str()),
         (Status::Running, "deliver")
     );
-    send(database, SAGA, "waiting", "delivered").await;
+    send(database, SAGA, "waiting", "delivered", &Headers::default()).await;
     for id in ["charging", "refunding"] {
         assert_eq!(state(id).await.status, Status::NeedsOperator);
         // The stored calls are older than the lifetime of their keys.

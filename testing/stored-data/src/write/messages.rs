@@ -7,11 +7,11 @@ use unanimo_harness::wait_until;
 use unanimo_messages::saga::{Sagas, Status};
 use unanimo_messages::{DeadLetters, Inbox, Refusals, RelayOptions};
 
-use crate::facts::DatabaseFacts;
+use crate::facts::{DatabaseFacts, Headers};
 use crate::servers::Server;
 use crate::service::broker::Broker;
 use crate::service::messages::{
-    CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, message, send, unreadable,
+    CONSUMER, PARTITION, at_offset, consume, mark, marked_messages, send, unreadable, with_headers,
 };
 use crate::service::saga::{self, OUTAGE, SAGA};
 use crate::service::{self, Connector, http};
@@ -30,7 +30,14 @@ pub(super) async fn write<D: Connector>(server: &Server) -> DatabaseFacts {
     for offset in [5, 6, 8] {
         assert!(mark(&database, CONSUMER, &at_offset(&offsets, offset)).await);
     }
-    write_dead_letters(&database).await;
+    let others = [("ce-dataschema", "urn:shop:2"), ("tenant", r#"Käufer "7" \ 8"#)];
+    let headers = Headers {
+        content_type: Some("text/plain; charset=utf-8".to_owned()),
+        others: others
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+    };
+    write_dead_letters(&database, &headers).await;
     let router = http::router(&database);
     let mut responses = BTreeMap::new();
     for item in ["lamp", "sofa", "piano"] {
@@ -47,7 +54,7 @@ pub(super) async fn write<D: Connector>(server: &Server) -> DatabaseFacts {
     let call_keys = write_sagas(&database, server, &broker).await;
     worker.abort();
     for payload in ["refused", "behind"] {
-        send(&database, "letters", "blocked", payload).await;
+        send(&database, "letters", "blocked", payload, &headers).await;
     }
     let options = RelayOptions::new(server.url(), "shop");
     let mut refusals = Refusals::connect(&options).await.unwrap();
@@ -60,22 +67,24 @@ pub(super) async fn write<D: Connector>(server: &Server) -> DatabaseFacts {
     // The first command of this saga stays in the outbox.
     assert!(saga::begin(&database, "begun").await);
     for payload in ["first", "second"] {
-        send(&database, "letters", "free", payload).await;
+        send(&database, "letters", "free", payload, &headers).await;
     }
     let ids = "select id from unanimo_outbox where aggregatetype = 'letters' order by position";
     let payloads = ["refused", "behind", "first", "second"].map(str::to_owned);
     DatabaseFacts {
         marked_at,
         unsent: payloads.into_iter().zip(server.column(ids, 0).await).collect(),
+        headers,
         call_keys,
         responses,
     }
 }
 
-async fn write_dead_letters(database: &impl Connector) {
+async fn write_dead_letters(database: &impl Connector, headers: &Headers) {
     let (broker, subscription) = Broker::new();
     let consumer = consume(database, subscription, true);
-    for delivery in [Ok(message("dead 1")), Ok(message("dead 2")), Err(unreadable())] {
+    let letter = |id| Ok(with_headers(id, headers));
+    for delivery in [letter("dead 1"), letter("dead 2"), Err(unreadable(headers))] {
         broker.deliver(delivery);
         wait_until("an acknowledgement", async || broker.is_empty()).await;
     }
