@@ -1,5 +1,9 @@
 //! Checks the library's tables, and writes the SQL with which an administrator mends them.
 
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::time::timeout;
 use unanimo_core::error_chain;
 
 use super::catalog::{Catalog, Table, is_denied, read_session, read_tables};
@@ -8,6 +12,9 @@ use super::plan::{ALL_PRIVILEGES, Demands, Plan, Step, StepKind};
 use super::{Schema, runner, versions};
 use crate::check::is_accepted;
 use crate::sql::{BoxError, Dialect};
+
+/// How long a start waits for its tables before it says so.
+const SILENT_WAIT: Duration = Duration::from_secs(5);
 
 /// Checks that these groups of tables are up to date and fit for use. Changes nothing. On MariaDB this
 /// commits an open transaction.
@@ -39,6 +46,23 @@ pub(crate) async fn check_existing(
 ///
 /// See [`TableError`].
 pub async fn prepare(
+    sql: &mut impl Catalog,
+    needed: &[&'static Schema],
+    later: &[&'static Schema],
+) -> Result<(), TableError> {
+    let mut preparing = pin!(migrate_and_check(sql, needed, later));
+    if let Ok(prepared) = timeout(SILENT_WAIT, &mut preparing).await {
+        return prepared;
+    }
+    tracing::warn!(
+        groups = ?needed,
+        "start waits for the tables of Unanimo: the server is slow, or another session locks them, as DDL, `lock table` \
+         and some backups do. See the server's list of sessions"
+    );
+    preparing.await
+}
+
+async fn migrate_and_check(
     sql: &mut impl Catalog,
     needed: &[&'static Schema],
     later: &[&'static Schema],
