@@ -41,8 +41,13 @@ macro_rules! postgres {
 /// If the transaction that has inserted this row rolls back, InnoDB gives those who wait for it a lock on the
 /// gap that it leaves, which would block the inserts of other keys. So each sender first inserts two rows of
 /// its own, which confine that gap to its key.
-const MARIADB_LOCK: &str = "insert into unanimo_outbox_keys (hash, fence) values (?, ?), (?, ?), (?, 0) \
-     on duplicate key update turns = turns + 1";
+///
+/// Also saves the value for [`MARIADB_RESTORE`].
+const MARIADB_LOCK: &str = "insert into unanimo_outbox_keys (hash, fence) \
+     values (?, ?), (?, ?), (?, 0 * (@unanimo_insert_id := last_insert_id())) on duplicate key update turns = turns + 1";
+
+/// The message's position has replaced the id of the row that the service has inserted last.
+const MARIADB_RESTORE: &str = "do last_insert_id(@unanimo_insert_id)";
 
 /// Tells the relay which gaps between positions may still get a row. If `innodb_autoinc_lock_mode` is below
 /// 2, `insert … select` makes the server insert the rows in the order of their positions. Otherwise the relay
@@ -115,6 +120,7 @@ pub(super) async fn insert(
     }
     match sql.execute(statement(dialect, has_headers), &values).await {
         Ok(0) if dialect == Dialect::MariaDb => Err(SendError::NoSlots),
+        Ok(_) if dialect == Dialect::MariaDb => Ok(sql.execute(MARIADB_RESTORE, &[]).await.map(drop)?),
         Ok(_) => Ok(()),
         // Each driver has its own type for the error's code, but the server names the first unknown column in
         // any language.

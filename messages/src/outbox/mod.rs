@@ -96,7 +96,7 @@ impl Outbox {
         }
     }
 
-    /// Writes a message within an SQL transaction, with one statement, or two on MariaDB. Takes an [`Event`]
+    /// Writes a message within an SQL transaction, with one statement, or three on MariaDB. Takes an [`Event`]
     /// or an [`EventWithHeaders`].
     ///
     /// # Errors

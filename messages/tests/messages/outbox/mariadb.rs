@@ -354,3 +354,13 @@ async fn keys_keep_their_characters_on_a_server_that_forces_latin1() {
     sql.send_event(&Outbox::new("orders"), event).await.unwrap();
     assert_eq!(broker.messages(1).await[0].key, "ä木");
 }
+
+#[tokio::test]
+async fn a_message_keeps_the_id_of_the_last_insert() {
+    let outbox = TestOutbox::mariadb("last_insert").await;
+    let mut connection = outbox.connect().await;
+    let order = "create table orders (id int primary key auto_increment) auto_increment = 77; insert into orders values ()";
+    connection.run(order).await;
+    connection.send("a1").await.unwrap();
+    assert_eq!(connection.number("select last_insert_id()").await, 77);
+}
