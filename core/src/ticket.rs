@@ -40,8 +40,24 @@ const MAX_BYTES: usize = 64;
 #[serde(try_from = "String", into = "String")]
 pub struct Ticket {
     transaction: TransactionId,
-    text: String,
+    name: TicketName,
     lifetime: Duration,
+}
+
+/// The text of a ticket, or of an [unclaimable](Listed::Unclaimable) one. It needs no quoting.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TicketName(String);
+
+/// A name that the database lists as prepared, under the prefix of an agent's participant.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// It ends with its claim or its void.
+    Ticket(Ticket),
+    /// It has the form of a ticket, but its id is none that a transaction can have. No [`Claim`] can name it,
+    /// in any copy of the data, so a sweep rolls it back without a void.
+    Unclaimable(TicketName),
+    /// Something else has prepared it, and may still commit it. A sweep only reports it.
+    Unreadable,
 }
 
 /// A text that is no [`Ticket`].
@@ -82,14 +98,42 @@ impl Ticket {
         self.transaction
     }
 
+    /// Its text.
+    pub fn name(&self) -> &TicketName {
+        &self.name
+    }
+
     /// What tells it from other tickets of the transaction. On PostgreSQL, the id of the SQL transaction.
     pub fn serial(&self) -> &str {
-        self.text.split('.').nth(1).unwrap_or_default()
+        self.name.0.split('.').nth(1).unwrap_or_default()
     }
 
     /// Whether a sweep tries to void the ticket, `age` after it was prepared.
     pub fn is_due(&self, age: Duration, is_decided: bool) -> bool {
         is_decided || age >= self.lifetime
+    }
+}
+
+impl Listed {
+    /// Reads the part of a name after the participant's prefix.
+    pub fn read(name: &str) -> Self {
+        if let Ok(ticket) = name.parse() {
+            return Self::Ticket(ticket);
+        }
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-.".contains(&byte);
+        let is_impossible = |id: &str| {
+            id.len() == 36
+                && id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+                && !id
+                    .parse()
+                    .is_ok_and(|parsed: TransactionId| parsed.to_string() == id)
+        };
+        match name.split('.').collect::<Vec<_>>()[..] {
+            [id, _, _] if is_impossible(id) && name.bytes().all(is_plain) => {
+                Self::Unclaimable(TicketName(name.to_owned()))
+            }
+            _ => Self::Unreadable,
+        }
     }
 }
 
@@ -150,7 +194,7 @@ impl FromStr for Ticket {
         }
         Ok(Self {
             transaction,
-            text: text.to_owned(),
+            name: TicketName(text.to_owned()),
             lifetime: remaining.min(MAX_LIFETIME),
         })
     }
@@ -166,13 +210,19 @@ impl TryFrom<String> for Ticket {
 
 impl From<Ticket> for String {
     fn from(ticket: Ticket) -> Self {
-        ticket.text
+        ticket.name.0
     }
 }
 
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        self.name.fmt(f)
+    }
+}
+
+impl fmt::Display for TicketName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
     }
 }
 
@@ -203,6 +253,30 @@ mod tests {
             let ticket: Ticket = format!("{ID}.7.{remaining}").parse().unwrap();
             assert!(ticket.is_due(lifetime, false) && ticket.is_due(Duration::ZERO, true));
             assert!(!ticket.is_due(lifetime - Duration::from_millis(1), false));
+        }
+    }
+
+    #[test]
+    fn only_a_ticket_with_an_impossible_id_is_unclaimable() {
+        let own = format!("{ID}.7.1");
+        assert_eq!(Listed::read(&own), Listed::Ticket(own.parse().unwrap()));
+        let version_4 = own.replace("-7000-", "-4000-");
+        for name in [
+            version_4.clone(),
+            own.replace("-8000-", "-0000-"),
+            own.replacen('-', "0", 1),
+            own.to_uppercase(),
+        ] {
+            assert_eq!(Listed::read(&name), Listed::Unclaimable(TicketName(name)));
+        }
+        for name in [
+            "",
+            "by-hand.7.1",
+            ID,
+            &format!("{ID}.7.x"),
+            &format!("{version_4}'"),
+        ] {
+            assert_eq!(Listed::read(name), Listed::Unreadable, "{name}");
         }
     }
 

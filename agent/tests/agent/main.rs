@@ -4,6 +4,8 @@
 
 mod mariadb;
 mod postgres;
+mod procedures;
+mod routines;
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -58,6 +60,18 @@ async fn begin(cluster: &Cluster, remaining: Duration) -> (TransactionId, String
         remaining,
     };
     (transaction, context.to_wire())
+}
+
+/// Reads the log of an agent whose `stderr` is piped, up to the first line with this text.
+async fn find_in_log(agent: &mut Child, text: &str) -> String {
+    let mut lines = BufReader::with_capacity(1, agent.stderr.as_mut().unwrap()).lines();
+    loop {
+        let line = within_patience(text, lines.next_line()).await.unwrap();
+        match line.unwrap_or_else(|| panic!("the log ends without {text:?}")) {
+            line if line.contains(text) => return line,
+            _ => {}
+        }
+    }
 }
 
 async fn claim(cluster: &Cluster, ticket: Ticket) -> Decision {

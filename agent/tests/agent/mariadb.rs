@@ -12,14 +12,14 @@ use unanimo_mariadb::mysql_async::{Conn, Row};
 use crate::{EXPIRING, TIMEOUT, agent, begin, claim, start};
 
 /// A call that has joined, and has sold a lamp.
-struct Call {
-    connection: Conn,
+pub(crate) struct Call {
+    pub(crate) connection: Conn,
     ticket: Ticket,
     branch: String,
 }
 
 impl Call {
-    async fn join(cluster: &Cluster, database: &str, remaining: Duration) -> Self {
+    pub(crate) async fn join(cluster: &Cluster, database: &str, remaining: Duration) -> Self {
         let (transaction, context) = begin(cluster, remaining).await;
         let ticket = format!("{transaction}.1.{}", remaining.as_millis());
         let branch = format!("'{ticket}', '{}/stock', 30062", cluster.name());
@@ -36,7 +36,7 @@ impl Call {
         }
     }
 
-    async fn prepare(mut self) -> Ticket {
+    pub(crate) async fn prepare(mut self) -> Ticket {
         let prepare = format!("xa end {0}; xa prepare {0}", self.branch);
         self.connection.query_drop(prepare).await.unwrap();
         self.connection.disconnect().await.unwrap();
@@ -44,7 +44,7 @@ impl Call {
     }
 }
 
-async fn count(admin: &mut Conn, query: &str) -> usize {
+pub(crate) async fn count(admin: &mut Conn, query: &str) -> usize {
     admin.query::<Row, _>(query).await.unwrap().len()
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use unanimo_core::Vote;
-use unanimo_core::ticket::{Claim, ClaimReading, Ticket, TicketRow};
+use unanimo_core::ticket::{Claim, ClaimReading, Ticket, TicketName, TicketRow};
 
 use super::BoxError;
 use super::reservations::steps::End;
@@ -27,6 +27,9 @@ use super::reservations::{BatchEntry, BatchReservation};
 use crate::shared_journal::SharedJournal;
 use crate::{Bytes, Durable, Preparation, ResourceError, ResourceManager, Settlement, TransactionId};
 pub use sweep::{DecisionNotices, Sweep};
+
+/// The log line for a routine that cannot be installed yet.
+pub const POSTPONED: &str = "installation of a routine postponed";
 
 /// The statements of one database for tickets.
 pub trait TicketStore: Clone + Send + Sync + 'static {
@@ -47,8 +50,12 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
         tickets: &[&Ticket],
     ) -> impl Future<Output = Result<u64, BoxError>> + Send;
 
-    /// The participant's prepared tickets, each with its age, or with zero if the server does not know that.
-    fn list(&self) -> impl Future<Output = Result<Vec<(Ticket, Duration)>, ResourceError>> + Send;
+    /// The names that are prepared under the participant's prefix, without it. Each has its age, or zero if the
+    /// server does not know that.
+    fn list(&self) -> impl Future<Output = Result<Vec<(String, Duration)>, ResourceError>> + Send;
+
+    /// Whether a listed ticket is prepared in this database, and not in another one of the server.
+    fn is_own(&self, ticket: &TicketName) -> impl Future<Output = Result<bool, ResourceError>> + Send;
 
     /// Those of the tickets that are prepared in this database, with the whole work of their calls.
     fn find_prepared(
@@ -69,7 +76,7 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
 
     /// Commits or rolls back a prepared ticket. True if this call has certainly done it, false if the ticket
     /// is gone for any reason.
-    fn end(&self, ticket: &Ticket, end: End) -> impl Future<Output = Result<bool, ResourceError>> + Send;
+    fn end(&self, ticket: &TicketName, end: End) -> impl Future<Output = Result<bool, ResourceError>> + Send;
 
     /// Deletes the claims of a transaction that an operator has settled.
     fn delete_settled(
@@ -82,6 +89,9 @@ pub trait TicketStore: Clone + Send + Sync + 'static {
 
     /// Shows services that an agent is alive, unless the journal's heartbeat does that.
     fn keep_alive(&self) -> impl Future<Output = Result<(), ResourceError>> + Send;
+
+    /// Tries once to install the routines that the start had to leave, and those that have stopped working.
+    fn maintain_routines(&self) -> impl Future<Output = Result<(), BoxError>> + Send;
 }
 
 /// Claims, as a service with reservations.
@@ -176,7 +186,7 @@ impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
     /// Ends the claimed tickets of a transaction. Returns for each whether this call has certainly done it.
     async fn end_all(&self, transaction: TransactionId, end: End) -> Result<Vec<bool>, ResourceError> {
         let tickets = self.store.unmarked(transaction).await?;
-        try_join_all(tickets.iter().map(|ticket| self.store.end(ticket, end))).await
+        try_join_all(tickets.iter().map(|ticket| self.store.end(ticket.name(), end))).await
     }
 
     /// Commits the claimed tickets of a transaction. False if none was left.

@@ -11,10 +11,10 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use unanimo_client::Client;
-use unanimo_core::ticket::{Ticket, may_roll_back};
+use unanimo_core::ticket::{Listed, Ticket, TicketName, may_roll_back};
 use unanimo_trace::LogLimiter;
 
-use super::TicketStore;
+use super::{POSTPONED, TicketStore};
 use crate::database::reservations::steps::End;
 use crate::{ResourceError, TransactionId};
 
@@ -23,8 +23,12 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// How often it asks for the outcome of a ticket that stays, and the timeout of that call.
 const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(60);
+/// An attempt to replace a routine may delay its callers by a second, so the pause is longer.
+const ROUTINES_INTERVAL: Duration = Duration::from_secs(2);
 /// Leaves connections for commits.
 const CONCURRENT_VOIDS: usize = 4;
+/// The names in one log line.
+const MAX_REPORTED: usize = 10;
 /// Further decisions are found by their outcome (R14).
 const MAX_NOTICES: usize = 16_384;
 
@@ -55,6 +59,7 @@ pub struct Sweep<S> {
     /// The tickets of the last list, and those whose rollback has not succeeded.
     tickets: Mutex<BTreeMap<Ticket, Sighting>>,
     failures: LogLimiter,
+    unreadable: LogLimiter,
 }
 
 #[derive(Clone, Copy)]
@@ -81,6 +86,7 @@ impl<S: TicketStore> Sweep<S> {
             decisions,
             tickets: Mutex::default(),
             failures: LogLimiter::new(),
+            unreadable: LogLimiter::once_per(CLEAN_UP_INTERVAL),
         }
     }
 
@@ -103,11 +109,21 @@ impl<S: TicketStore> Sweep<S> {
             never = sweeping => never,
             never = cleaning => never,
             never = self.inquire() => never,
+            never = self.maintain_routines() => never,
         }
     }
 
     async fn sweep(&self, decided: &BTreeSet<TransactionId>) -> Result<(), ResourceError> {
-        let (listed, now) = (self.store.list().await?, Instant::now());
+        let (names, now) = (self.store.list().await?, Instant::now());
+        let (mut listed, mut unclaimable, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+        for (name, age) in names {
+            match Listed::read(&name) {
+                Listed::Ticket(ticket) => listed.push((ticket, age)),
+                Listed::Unclaimable(name) => unclaimable.push(name),
+                Listed::Unreadable => unreadable.push(name),
+            }
+        }
+        self.report(&unreadable);
         let mut due = Vec::new();
         self.with_tickets(|tickets| {
             let mut known = std::mem::take(tickets);
@@ -137,7 +153,30 @@ impl<S: TicketStore> Sweep<S> {
         stream::iter(due)
             .for_each_concurrent(CONCURRENT_VOIDS, void)
             .await;
+        let roll_back = async |name| self.log(self.roll_back(&name).await);
+        stream::iter(unclaimable)
+            .for_each_concurrent(CONCURRENT_VOIDS, roll_back)
+            .await;
         Ok(())
+    }
+
+    async fn roll_back(&self, unclaimable: &TicketName) -> Result<(), ResourceError> {
+        if self.store.is_own(unclaimable).await? {
+            self.store.end(unclaimable, End::Cancel).await?;
+            tracing::warn!(ticket = %unclaimable, "ticket rolled back: no transaction can have its id");
+        }
+        Ok(())
+    }
+
+    fn report(&self, unreadable: &[String]) {
+        if !unreadable.is_empty() && self.unreadable.admit().is_some() {
+            tracing::warn!(
+                count = unreadable.len(),
+                names = ?&unreadable[..unreadable.len().min(MAX_REPORTED)],
+                "prepared transactions under this participant's name are no tickets, and keep their locks: commit or roll \
+                 them back by hand"
+            );
+        }
     }
 
     async fn void(&self, ticket: Ticket) -> Result<(), ResourceError> {
@@ -149,10 +188,22 @@ impl<S: TicketStore> Sweep<S> {
             return Ok(());
         }
         set_stage(Stage::RollingBack);
-        self.store.end(&ticket, End::Cancel).await?;
+        self.store.end(ticket.name(), End::Cancel).await?;
         self.with_tickets(|tickets| tickets.remove(&ticket));
         tracing::debug!(transaction = %ticket.transaction(), %ticket, "ticket voided");
         Ok(())
+    }
+
+    async fn maintain_routines(&self) -> std::convert::Infallible {
+        let failures = LogLimiter::once_per(CLEAN_UP_INTERVAL);
+        loop {
+            tokio::time::sleep(ROUTINES_INTERVAL).await;
+            if let Err(error) = self.store.maintain_routines().await
+                && failures.admit().is_some()
+            {
+                tracing::warn!(error = unanimo_core::error_chain(&*error), "{POSTPONED}");
+            }
+        }
     }
 
     /// Runs beside the sweep, so that an unreachable cluster delays no void at a deadline.

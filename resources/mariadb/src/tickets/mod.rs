@@ -1,6 +1,9 @@
 //! The statements of an [agent](unanimo_participant::database::tickets) on MariaDB and MySQL.
 
+mod routines;
+
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +11,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Params};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
-use unanimo_core::ticket::{Ticket, TicketRow, may_void};
+use unanimo_core::ticket::{Ticket, TicketName, TicketRow, may_void};
 use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::database::tickets::TicketStore;
 use unanimo_participant::{ResourceError, TransactionId};
@@ -18,12 +21,11 @@ use unanimo_sql::mariadb::sql::Sql;
 use unanimo_sql::schema::{OUTBOX, TICKETS, prepare};
 
 use crate::branch::database::{BATCH, Database, XaRow};
-use crate::checks::check_xa;
+use crate::checks::{check_xa, with_check_timeout};
 use crate::connections::closing::{CLOSE_TIMEOUT, DETACH_DELAY};
 use crate::connections::failure::{Failure, try_with_timeout, unavailable, with_timeout};
 use crate::flavor::Flavor;
-
-const ROUTINES: &str = include_str!("routines.sql");
+use routines::Routines;
 
 /// The format id of a ticket's XA branch.
 const FORMAT: i64 = 30062;
@@ -47,6 +49,7 @@ pub struct MariaDbTickets {
     owner: String,
     /// The connection whose named lock shows services that an agent is alive.
     presence: Arc<Mutex<Option<Conn>>>,
+    routines: Arc<Mutex<Routines>>,
 }
 
 impl MariaDbTickets {
@@ -57,26 +60,24 @@ impl MariaDbTickets {
             return Err(format!("{owner} has more than the {MAX_OWNER_BYTES} bytes that fit an XA id: shorten the participant's name").into());
         }
         let mut connection = database.target().connect().await?;
-        check_xa(&mut connection, database.names().flavor).await?;
-        prepare(&mut connection, &[&TICKETS, &OUTBOX], &[]).await?;
-        // Agents that start together would race to create the procedures.
-        connection.query_drop("do get_lock('unanimo_join', 60)").await?;
-        for routine in ROUTINES.split("\n\n").skip(1) {
-            connection.query_drop(routine).await.map_err(|error| {
-                format!("cannot install the procedure unanimo_join, which needs the privilege CREATE ROUTINE: {error}")
-            })?;
-        }
+        with_check_timeout(async {
+            check_xa(&mut connection, database.names().flavor).await?;
+            Ok(prepare(&mut connection, &[&TICKETS, &OUTBOX], &[]).await?)
+        })
+        .await?;
         connection.disconnect().await?;
+        let routines = Routines::install(database.target(), database.names().flavor).await?;
         let tickets = Self {
             database,
             owner,
             presence: Arc::default(),
+            routines: Arc::new(Mutex::new(routines)),
         };
         tickets.keep_alive().await?;
         Ok(tickets)
     }
 
-    fn rows(&self, tickets: &[&Ticket]) -> String {
+    fn rows(&self, tickets: &[&impl Display]) -> String {
         let tickets: Vec<_> = tickets.iter().map(|ticket| format!("'{ticket}'")).collect();
         format!(
             "participant = '{}' and ticket in ({})",
@@ -106,7 +107,7 @@ impl MariaDbTickets {
     }
 
     /// Whether the ticket's branch still has its locks: see [`closing`](crate::connections::closing).
-    async fn is_alive(&self, ticket: &Ticket) -> Result<bool, ResourceError> {
+    async fn is_alive(&self, ticket: &TicketName) -> Result<bool, ResourceError> {
         let probe = format!(
             "select 1 from unanimo_ticket_marks where {} for update nowait",
             self.rows(&[ticket])
@@ -172,22 +173,20 @@ impl TicketStore for MariaDbTickets {
         Ok(unmarked)
     }
 
-    async fn list(&self) -> Result<Vec<(Ticket, Duration)>, ResourceError> {
+    async fn list(&self) -> Result<Vec<(String, Duration)>, ResourceError> {
         let read = |(format, length, _, id): &XaRow| {
-            let (ticket, owner) = str::from_utf8(id).ok()?.split_at_checked(*length)?;
-            let ticket = ticket
-                .parse()
-                .ok()
-                .filter(|_| *format == FORMAT && owner == self.owner)?;
-            Some((ticket, Duration::ZERO))
+            let (name, owner) = id.split_at_checked(*length)?;
+            (*format == FORMAT && owner == self.owner.as_bytes())
+                .then(|| (String::from_utf8_lossy(name).into_owned(), Duration::ZERO))
         };
-        Ok(self
-            .database
-            .list_xa_ids()
-            .await?
-            .iter()
-            .filter_map(read)
-            .collect())
+        let rows = self.database.list_xa_ids().await?;
+        Ok(rows.iter().filter_map(read).collect())
+    }
+
+    async fn is_own(&self, ticket: &TicketName) -> Result<bool, ResourceError> {
+        // The server lists the branches of all its databases, and another one may have a participant of the same
+        // names, with claims of its own. Only the ticket's database has its mark.
+        self.is_alive(ticket).await
     }
 
     async fn find_prepared(&self, _: &mut Sql, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, BoxError> {
@@ -198,9 +197,10 @@ impl TicketStore for MariaDbTickets {
             self.rows(tickets)
         );
         let marked = BTreeSet::from_iter(self.database.execute::<String>(&query).await?);
-        let listed = self.list().await?.into_iter().map(|(ticket, _)| ticket);
+        let listed = self.list().await?.into_iter().map(|(name, _)| name);
         Ok(listed
-            .filter(|ticket| marked.contains(&ticket.to_string()))
+            .filter(|name| marked.contains(name))
+            .filter_map(|name| name.parse().ok())
             .collect())
     }
 
@@ -214,9 +214,7 @@ impl TicketStore for MariaDbTickets {
     }
 
     async fn void(&self, ticket: &Ticket) -> Result<Option<TicketRow>, ResourceError> {
-        // The server lists the branches of all its databases, and another one may have a participant of the same
-        // names, with claims of its own. Only the ticket's database has its mark.
-        if !self.is_alive(ticket).await? {
+        if !self.is_own(ticket.name()).await? {
             return Ok(None);
         }
         // No process holds a liveness lock on a restarted server, or on a copy of the data.
@@ -245,7 +243,7 @@ impl TicketStore for MariaDbTickets {
         }))
     }
 
-    async fn end(&self, ticket: &Ticket, end: End) -> Result<bool, ResourceError> {
+    async fn end(&self, ticket: &TicketName, end: End) -> Result<bool, ResourceError> {
         let branch = format!("'{ticket}', '{}', {FORMAT}", self.owner);
         let statement = match end {
             End::Confirm => format!("xa commit {branch}"),
@@ -272,7 +270,11 @@ impl TicketStore for MariaDbTickets {
             sleep(DETACH_DELAY).await;
             // The pause lets another agent finish, which may be ending the same ticket.
             if !is_mysql
-                && !self.list().await?.iter().any(|(listed, _)| listed == ticket)
+                && !self
+                    .list()
+                    .await?
+                    .iter()
+                    .any(|(listed, _)| *listed == ticket.to_string())
                 && self.is_alive(ticket).await?
             {
                 self.reregister(&branch).await?;
@@ -317,5 +319,9 @@ impl TicketStore for MariaDbTickets {
             .map_err(unavailable)?;
         *presence = Some(connection);
         Ok(())
+    }
+
+    async fn maintain_routines(&self) -> Result<(), BoxError> {
+        self.routines.lock().await.maintain(self.database.target()).await
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, SimpleQueryRow};
-use unanimo_core::ticket::{Ticket, TicketRow, may_void};
+use unanimo_core::ticket::{Ticket, TicketName, TicketRow, may_void};
 use unanimo_participant::database::reservations::steps::End;
 use unanimo_participant::database::tickets::TicketStore;
 use unanimo_participant::{ResourceError, TransactionId};
@@ -25,6 +25,9 @@ use crate::journal::tables::{began_here, own_row};
 use crate::server::{BATCH, Server, TIMEOUT};
 
 const ROUTINES: &str = include_str!("routines.sql");
+
+/// The version that [`ROUTINES`] records, in the comment on `unanimo_join`.
+const VERSION: u32 = 2;
 
 /// The tickets of one participant.
 #[derive(Clone)]
@@ -51,10 +54,13 @@ impl PostgresTickets {
         .await?;
         lease.release();
         // The functions keep this path. Temporary tables come last, so that no caller's table hides one of ours.
+        // A prepared transaction holds no lock on a function that it has called, so this waits for no ticket.
         let install = format!(
             "begin; select pg_advisory_xact_lock(hashtext('unanimo_join')), \
              set_config('search_path', array_to_string(array(select quote_ident(name) from unnest(current_schemas(false)) name) \
-             || 'pg_temp'::text, ', '), true); {ROUTINES} commit"
+             || 'pg_temp'::text, ', '), true); \
+             do $install$ begin if coalesce(substring(obj_description(to_regprocedure('unanimo_join(text, text)'), 'pg_proc') \
+             from '^version ([0-9]+)$')::int, 0) <= {VERSION} then\n{ROUTINES} end if; end $install$; commit"
         );
         server.rows(&install).await.map_err(|error| {
             let error = unanimo_core::error_chain(&error);
@@ -75,7 +81,7 @@ impl PostgresTickets {
     /// Ends a ticket, and leaves the error of that statement to the caller.
     async fn try_end(
         &self,
-        ticket: &Ticket,
+        ticket: &TicketName,
         end: End,
     ) -> Result<Result<(), tokio_postgres::Error>, ResourceError> {
         let name = literal(&format!("{}{ticket}", self.prefix()));
@@ -143,20 +149,20 @@ impl TicketStore for PostgresTickets {
         Ok(sql.execute(delete, &[&self.owner, &texts(tickets)]).await?)
     }
 
-    async fn list(&self) -> Result<Vec<(Ticket, Duration)>, ResourceError> {
+    async fn list(&self) -> Result<Vec<(String, Duration)>, ResourceError> {
         let prefix = self.prefix();
         let read = |row: &SimpleQueryRow| {
             let [name, age] = [0, 1].map(|index| column(Some(row), index));
-            let age = Duration::try_from_secs_f64(age.parse().ok()?).ok()?;
-            Some((name.strip_prefix(&prefix)?.parse().ok()?, age))
+            let age = Duration::try_from_secs_f64(age.parse().unwrap_or_default());
+            let name = name.strip_prefix(&prefix).unwrap_or(name);
+            (name.to_owned(), age.unwrap_or_default())
         };
-        Ok(self
-            .server()
-            .list_prepared(&prefix)
-            .await?
-            .iter()
-            .filter_map(read)
-            .collect())
+        let rows = self.server().list_prepared(&prefix).await?;
+        Ok(rows.iter().map(read).collect())
+    }
+
+    async fn is_own(&self, _: &TicketName) -> Result<bool, ResourceError> {
+        Ok(true)
     }
 
     async fn find_prepared(&self, sql: &mut Sql, tickets: &[&Ticket]) -> Result<BTreeSet<Ticket>, BoxError> {
@@ -205,7 +211,7 @@ impl TicketStore for PostgresTickets {
         })
     }
 
-    async fn end(&self, ticket: &Ticket, end: End) -> Result<bool, ResourceError> {
+    async fn end(&self, ticket: &TicketName, end: End) -> Result<bool, ResourceError> {
         let mut ended = self.try_end(ticket, end).await?;
         if ended
             .as_ref()
@@ -242,6 +248,11 @@ impl TicketStore for PostgresTickets {
     }
 
     async fn keep_alive(&self) -> Result<(), ResourceError> {
+        Ok(())
+    }
+
+    async fn maintain_routines(&self) -> Result<(), BoxError> {
+        // The start has replaced them, and the server drops no role that owns one.
         Ok(())
     }
 }

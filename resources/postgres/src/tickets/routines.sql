@@ -1,4 +1,5 @@
 -- The functions that services call. docs/reference/tickets.md has their contract.
+-- Each start of an agent replaces them, unless a later release has recorded a higher version: see mod.rs.
 
 -- Services need no privilege on the library's tables, because this part runs as the agent's role.
 create or replace function unanimo_issue(owner text, ticket text, service name) returns void
@@ -25,6 +26,9 @@ begin
     if context is null or context !~ '^1;[^;]+;[0-9a-f-]{36};[0-9]+;[0-9]{1,14};[0-9a-f]{16}$'
         or field[6] <> left(encode(sha256(convert_to(E'unanimo-context\n' || left(context, -17), 'UTF8')), 'hex'), 16) then
         raise 'unanimo: the context is damaged: pass the header unanimo-context on unchanged' using errcode = '22023';
+    elsif field[3] !~ '^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$' then
+        raise 'unanimo: the id of the transaction is no UUID of version 7: take the context from the begin of a transaction'
+            using errcode = '22023';
     elsif field[5]::bigint = 0 then
         raise 'unanimo: the deadline of transaction % has passed: give it a timeout that covers all calls', field[3] using errcode = '22023';
     elsif current_setting('max_prepared_transactions') = '0' then
@@ -48,16 +52,30 @@ create or replace function unanimo_send(topic text, key text, kind text, payload
 language plpgsql set search_path from current as $$
 declare
     lock bigint := ('x' || left(encode(sha256(convert_to(topic || E'\n' || key, 'UTF8')), 'hex'), 16))::bit(64)::bigint;
+    -- A UUID of version 7, because an inbox tells a late copy by the time in its id.
+    id uuid := lpad(to_hex(floor(extract(epoch from clock_timestamp()) * 1000)::bigint), 12, '0') || '7' || substr(gen_random_uuid()::text, 16);
+    part text[];
 begin
-    if topic = '' or kind = '' or topic || key || kind ~ '[[:cntrl:]]' then
-        raise 'unanimo: a message needs a topic and a type, and these and its key must have no control characters' using errcode = '22023';
+    foreach part slice 1 in array array[['topic', topic], ['key', key], ['type', kind]] loop
+        if coalesce(part[2], '') = '' then
+            raise 'unanimo: the message''s % is empty', part[1] using errcode = '22023';
+        elsif length(part[2]) > 255 then
+            raise 'unanimo: the message''s % has % characters, and the limit is 255', part[1], length(part[2]) using errcode = '22023';
+        elsif part[2] ~ '[[:cntrl:]]' then
+            raise 'unanimo: the message''s % has a control character, which is not allowed in a header', part[1] using errcode = '22023';
+        end if;
+    end loop;
+    if length(payload) > 8388608 then
+        raise 'unanimo: the payload has % bytes, and the limit is 8388608: store the content elsewhere, and send a reference to it',
+            length(payload) using errcode = '22023';
     end if;
     insert into unanimo_outbox_keys values (lock) on conflict (hash) do update set hash = excluded.hash where false;
     if current_setting('synchronous_commit') = 'off' then
         perform set_config('synchronous_commit', 'on', true);
     end if;
     insert into unanimo_outbox (transaction, id, aggregatetype, aggregateid, type, payload)
-    values (nullif(current_setting('unanimo.transaction', true), '')::uuid, gen_random_uuid(), topic, key, kind, payload);
+    values (nullif(current_setting('unanimo.transaction', true), '')::uuid, id, topic, key, kind, coalesce(payload, ''));
 end $$;
 
+comment on function unanimo_join is 'version 2';
 grant execute on function unanimo_issue, unanimo_join, unanimo_send to public;
