@@ -32,6 +32,10 @@ pub(super) fn of(options: &ReplicaOptions) -> Result<Config, StartError> {
         enable_pre_vote: Some(!mutants::is_on(Mutant::M28)),
         // A leader that restarts must not campaign without a pre-vote: it would depose its successor.
         enable_leader_restore: Some(false),
+        // A leader without a quorum falls silent for this long. Otherwise its heartbeats keep the followers
+        // that it still reaches from voting, although the majority needs them. The time covers their lease,
+        // and two election timeouts in case of a split vote.
+        quorum_loss_probe_interval: Some(options.election_max_ms.saturating_mul(3)),
         // A node that lost its log must not return under its old id.
         allow_log_reversion: Some(false),
         backoff: Some(BACKOFF.to_owned()),

@@ -5,6 +5,7 @@ mod faulty_service;
 mod large_values;
 mod membership;
 pub(super) mod node;
+mod partitions;
 mod refusals;
 mod registrations;
 mod replication;

@@ -15,7 +15,7 @@ use unanimo_core::table::{Command, CommandResult};
 use unanimo_journal::{DiskExecutor, Options, RealDisk};
 use unanimo_proto::internal::raft_server::RaftServer;
 use unanimo_table::{SledOptions, SledTable, Table, TableError};
-use unanimo_transport::{Keepalive, TcpConnector};
+use unanimo_transport::{Connector, Keepalive, TcpConnector};
 
 use super::faulty_service::{FaultyService, ServiceFaults};
 use crate::raft::tests::fixture::{cluster_id, contents};
@@ -33,6 +33,7 @@ pub(super) struct Site {
     pub(super) folder: TempDir,
     pub(super) options: ReplicaOptions,
     pub(super) faults: ServiceFaults,
+    pub(super) connector: Arc<dyn Connector>,
     listener: Option<TcpListener>,
 }
 
@@ -62,6 +63,7 @@ impl Site {
             folder,
             options,
             faults: ServiceFaults::default(),
+            connector: TcpConnector::shared(),
             listener: Some(listener),
         }
     }
@@ -92,7 +94,7 @@ impl Site {
             log_disk: Arc::new(RealDisk::open(self.path("log")).unwrap()),
             snapshot_disk: Arc::new(RealDisk::open(self.path("snapshots")).unwrap()),
             table: table.clone(),
-            connector: TcpConnector::shared(),
+            connector: self.connector.clone(),
             journal_options: Options {
                 segment_bytes: 8 * 1024 * 1024,
                 max_record_bytes: 4 * 1024 * 1024,
@@ -195,14 +197,22 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Forms a cluster of `size` nodes, with options adjusted by `change`.
     pub(super) async fn form(size: u64, change: impl Fn(&mut ReplicaOptions)) -> Self {
-        let (mut sites, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+        let mut sites = BTreeMap::new();
         for number in 1..=size {
             let mut site = Site::new(number).await;
             change(&mut site.options);
+            sites.insert(number, site);
+        }
+        Self::form_at(sites).await
+    }
+
+    /// Forms a cluster of sites whose numbers start at 1.
+    pub(super) async fn form_at(mut sites: BTreeMap<u64, Site>) -> Self {
+        let mut nodes = BTreeMap::new();
+        for (number, site) in &mut sites {
             let node = site.start().await;
             assert!(!node.replica.is_formed());
-            nodes.insert(number, node);
-            sites.insert(number, site);
+            nodes.insert(*number, node);
         }
         let members = sites
             .values()
