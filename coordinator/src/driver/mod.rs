@@ -130,6 +130,11 @@ impl Driver {
         shared
             .tasks
             .spawn(shared.replica.supervise("the leader task", leading));
+        let watching = retention::low_disk::watch(Arc::downgrade(&shared));
+        let watching = shared.tasks.until_cancelled(watching);
+        shared
+            .tasks
+            .spawn(shared.replica.supervise("the watch of the disks", watching));
         let requests = Arc::new(RequestState {
             pending_registrations: PendingRegistrations::default(),
             successions: successions::Successions::new(),
@@ -185,10 +190,7 @@ impl Driver {
 
     /// Refuses a new transaction while this node knows of a low disk.
     pub(crate) fn check_disks(&self) -> Result<(), DriverError> {
-        match self.is_ready() {
-            true => self.shared.low_disk.check(),
-            false => retention::low_disk::check_own(&self.shared),
-        }
+        self.shared.low_disk.check()
     }
 
     /// Whether this node leads and has applied all earlier decisions.

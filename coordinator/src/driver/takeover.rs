@@ -52,7 +52,6 @@ pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Dur
         tokio::select! {
             () = lead(&weak, term, &mut leadership, quorum_timeout) => {}
             () = retention::run(&weak, term) => {}
-            () = retention::low_disk::watch(&weak) => {}
         }
         let Some(shared) = weak.upgrade() else { return };
         shared.leader.step_down();

@@ -117,14 +117,17 @@ async fn a_low_disk_of_a_follower_refuses_only_new_transactions() {
     );
     let refusal = submit(&cluster, &new_request(&a, "new")).await.unwrap_err();
     assert_eq!(reason_of(&refusal), Some(ErrorReason::DiskLow));
-    // An interactive transaction hears of it before it takes locks.
-    for node in [leader, low] {
+    // An interactive transaction hears of it before it takes locks, whichever node its client asks.
+    for node in 0..3 {
         let begin = v1::BeginRequest {
             cluster: "test".into(),
             ..Default::default()
         };
-        let refusal = cluster.coordinator(node).await.begin(begin).await.unwrap_err();
-        assert_eq!(reason_of(&refusal), Some(ErrorReason::DiskLow));
+        eventually("the refusal of a begin", async || {
+            let refusal = cluster.coordinator(node).await.begin(begin.clone()).await.err();
+            refusal.filter(|refusal| reason_of(refusal) == Some(ErrorReason::DiskLow))
+        })
+        .await;
     }
 
     for request in [&known[0], &known[1], &new_request(&a, "known")] {
@@ -153,6 +156,16 @@ async fn a_low_disk_of_a_follower_refuses_only_new_transactions() {
     );
     disks[low].leave_free(95);
     assert_eq!(waiting.await.unwrap(), Decision::Commit);
+    for node in 0..3 {
+        eventually("a begin", async || {
+            let begin = v1::BeginRequest {
+                cluster: "test".into(),
+                ..Default::default()
+            };
+            cluster.coordinator(node).await.begin(begin).await.ok()
+        })
+        .await;
+    }
     // The refused request has not bound its key.
     let request = new_request(&a, "new");
     assert_eq!(

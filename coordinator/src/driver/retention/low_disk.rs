@@ -1,8 +1,9 @@
 //! Refuses new transactions while the disk of a voter is low (R14).
 //!
-//! Every node stores every transaction, so the leader watches the followers' disks as well as its own. It
-//! waits for no majority of low disks: a node whose disk fills up stops, and does not return without an
-//! operator. A node that does not answer counts as having room, so stopping it ends the refusals.
+//! Every node stores every transaction, and any node begins interactive ones. So each node watches the disks
+//! of all voters. It waits for no majority of low disks: a node whose disk fills up stops, and does not
+//! return without an operator. A node that does not answer counts as having room, so stopping it ends the
+//! refusals.
 //!
 //! Each node computes its own reserve. Retries, aborts, adoptions and expiry continue, and live on that reserve.
 
@@ -22,14 +23,21 @@ use crate::raft::NodeId;
 /// Short, because the reserve has to hold whatever is admitted meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A voter whose disk was low at the leader's last poll.
+/// A voter whose disk was low at this node's last poll.
 #[derive(Default)]
 pub(in crate::driver) struct LowDisk(RwLock<Option<(NodeId, DiskSpace)>>);
 
 impl LowDisk {
     /// Refuses a new transaction while a disk is low.
     pub(in crate::driver) fn check(&self) -> Result<(), DriverError> {
-        refuse(*self.0.read().unwrap_or_else(PoisonError::into_inner))
+        let low = *self.0.read().unwrap_or_else(PoisonError::into_inner);
+        low.map_or(Ok(()), |(node, space)| {
+            Err(DriverError::DiskLow {
+                node,
+                available: space.available,
+                reserve: space.reserve,
+            })
+        })
     }
 
     fn set(&self, low: Option<(NodeId, DiskSpace)>) {
@@ -47,24 +55,8 @@ impl LowDisk {
     }
 }
 
-/// Refuses a new transaction at a follower, which knows only its own disk.
-pub(in crate::driver) fn check_own(shared: &DriverState) -> Result<(), DriverError> {
-    let own = shared.replica.disk().latest();
-    refuse((own.size > 0 && own.is_low()).then(|| (shared.replica.status().node, own)))
-}
-
-fn refuse(low: Option<(NodeId, DiskSpace)>) -> Result<(), DriverError> {
-    low.map_or(Ok(()), |(node, space)| {
-        Err(DriverError::DiskLow {
-            node,
-            available: space.available,
-            reserve: space.reserve,
-        })
-    })
-}
-
-/// Polls the disks of the voters while this node leads.
-pub(in crate::driver) async fn watch(weak: &Weak<DriverState>) {
+/// Polls the disks of the voters until the driver is dropped.
+pub(in crate::driver) async fn watch(weak: Weak<DriverState>) {
     let mut channels = BTreeMap::new();
     loop {
         let Some(shared) = weak.upgrade() else { return };
@@ -73,7 +65,7 @@ pub(in crate::driver) async fn watch(weak: &Weak<DriverState>) {
         let low = match own.size {
             0 => None,
             _ if own.is_low() => Some((shared.replica.status().node, own)),
-            _ => low_follower(&shared, &mut channels).await,
+            _ => low_peer(&shared, &mut channels).await,
         };
         shared.low_disk.set(low);
         drop(shared);
@@ -82,31 +74,31 @@ pub(in crate::driver) async fn watch(weak: &Weak<DriverState>) {
 }
 
 /// `channels` keeps the connections that answer, by address.
-async fn low_follower(
+async fn low_peer(
     shared: &DriverState,
     channels: &mut BTreeMap<String, Channel>,
 ) -> Option<(NodeId, DiskSpace)> {
     let (status, former) = (shared.replica.status(), std::mem::take(channels));
-    let followers = status
+    let peers = status
         .nodes
         .iter()
         .filter(|other| other.voter && other.node != status.node);
-    let replies = followers.map(async |follower| {
-        let address = &follower.address;
+    let replies = peers.map(async |peer| {
+        let address = &peer.address;
         let channel = former.get(address).cloned();
         let channel = channel.or_else(|| shared.peers.channel(address))?;
         let reply = shared.peers.status_over(channel.clone()).await?;
-        (reply.node == follower.node.0).then_some((follower, channel, reply))
+        (reply.node == peer.node.0).then_some((peer, channel, reply))
     });
     let mut low = None;
-    for (follower, channel, reply) in join_all(replies).await.into_iter().flatten() {
-        channels.insert(follower.address.clone(), channel);
+    for (peer, channel, reply) in join_all(replies).await.into_iter().flatten() {
+        channels.insert(peer.address.clone(), channel);
         let space = DiskSpace {
             available: reply.disk_available_bytes,
             size: reply.disk_bytes,
             reserve: reply.disk_reserve_bytes,
         };
-        low = low.or(space.is_low().then_some((follower.node, space)));
+        low = low.or(space.is_low().then_some((peer.node, space)));
     }
     low
 }
