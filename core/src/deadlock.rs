@@ -14,7 +14,7 @@
 //!
 //! Times are durations since any fixed instant of a monotonic clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use crate::mutants::{self, Mutant};
@@ -30,6 +30,10 @@ pub const MAX_HOLDERS: usize = 16;
 const LIFETIME: Duration = Duration::from_millis(500);
 /// Beyond this number of waits, further ones are left to the lock timeout (R14).
 const MAX_KNOWN: usize = 16_384;
+/// How many other waits the search from one wait follows, the nearest first. Without this limit a report
+/// would cost the leader the product of its own size and the graph's. The lock timeout ends a deadlock beyond
+/// it (R14).
+const MAX_FOLLOWED: usize = MAX_WAITS;
 
 /// The lower, random half of a transaction's id, which is all that a database shows of a transaction in
 /// another process.
@@ -123,15 +127,22 @@ impl WaitGraph {
 
 /// Whether this wait leads back to its waiter through older transactions only.
 fn closes_cycle(wait: &LockWait, by_waiter: &BTreeMap<Tag, Vec<&LockWait>>) -> bool {
-    let (mut open, mut seen) = (wait.holders.clone(), BTreeSet::new());
-    while let Some(holder) = open.pop() {
-        if holder == wait.waiter.into() {
+    let (mut open, mut seen) = (VecDeque::from([wait]), BTreeSet::new());
+    let mut budget = MAX_FOLLOWED;
+    while let Some(next) = open.pop_front() {
+        if next.holders.contains(&wait.waiter.into()) {
             return true;
         }
-        if seen.insert(holder) {
-            let waits = by_waiter.get(&holder).into_iter().flatten();
-            let older = waits.filter(|other| other.waiter < wait.waiter || mutants::is_on(Mutant::M52));
-            open.extend(older.flat_map(|wait| &wait.holders));
+        for holder in &next.holders {
+            if budget == 0 || !seen.insert(*holder) {
+                continue;
+            }
+            for other in by_waiter.get(holder).into_iter().flatten().take(budget) {
+                budget -= 1;
+                if other.waiter < wait.waiter || mutants::is_on(Mutant::M52) {
+                    open.push_back(other);
+                }
+            }
         }
     }
     false
@@ -181,6 +192,26 @@ mod tests {
         assert_eq!(victims(&[(1, 2), (2, 1)]), [id(2)]);
         assert_eq!(victims(&[(3, 1), (1, 2), (2, 3), (9, 3)]), [id(3)]);
         assert_eq!(victims(&[(1, 2), (2, 1), (3, 4), (4, 3), (4, 1)]), [id(2), id(4)]);
+    }
+
+    #[test]
+    fn a_search_follows_only_the_nearest_waits() {
+        let id = |number: usize| TransactionId::new(Timestamp::from_unix_ms(number as u64), number as u128);
+        let wait = |waiter, holders: &[usize]| LockWait {
+            waiter: id(waiter),
+            holders: holders.iter().map(|holder| id(*holder).into()).collect(),
+        };
+        // Each transaction waits for the one before it, and the first for the last.
+        let is_found = |last: usize, holders: &[usize]| {
+            let (mut graph, youngest) = (WaitGraph::default(), vec![wait(last, holders)]);
+            let others = (1..last).map(|waiter| wait(waiter, &[waiter - 1]));
+            graph.report(process(0), others.chain([wait(0, &[last])]).collect(), NOW);
+            graph.report(process(1), youngest.clone(), NOW);
+            graph.report(process(1), youngest, NOW) == [id(last)]
+        };
+        assert!(is_found(256, &[255]));
+        assert!(!is_found(257, &[256]));
+        assert!(is_found(5000, &[4999, 1, 4000]));
     }
 
     #[test]
