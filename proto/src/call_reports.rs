@@ -26,6 +26,9 @@ use crate::context::{report_values, split_reports};
 use crate::ticket_reports::{StatusReport, TicketReport};
 use crate::{BRANCH_KEY, BranchReport, BranchState, Doom};
 
+/// A shorter report is malformed: it has no room for a transaction's id and a tag.
+const MIN_REPORT_BYTES: usize = 48;
+
 /// What the replies so far say about one transaction.
 #[derive(Clone, Debug)]
 pub struct CallReports {
@@ -35,6 +38,8 @@ pub struct CallReports {
     /// The reports that do not say `untouched`.
     work: Vec<BranchReport>,
     tickets: Vec<TicketReport>,
+    /// The participants of the tickets.
+    agents: BTreeSet<ParticipantId>,
     setback: Option<Reason>,
     doom: Option<Doom>,
 }
@@ -84,13 +89,17 @@ type Noted = Result<Option<CallNumber>, String>;
 /// The errors of a reply, and of the nested calls that an SDK has reported in it.
 struct Statuses<'a> {
     own: Option<&'a ErrorStatus>,
-    nested: Vec<(&'a CallNumber, ErrorStatus)>,
+    /// By the parts of the call's number.
+    nested: BTreeMap<&'a [u32], ErrorStatus>,
 }
 
 impl<'a> Statuses<'a> {
     fn new(own: Option<&'a ErrorStatus>, nested: &'a [StatusReport]) -> Self {
         let error = |report: &'a StatusReport| {
-            Some((&report.call, ErrorStatus::of(report.status?, &HeaderMap::new())?))
+            Some((
+                report.call.parts(),
+                ErrorStatus::of(report.status?, &HeaderMap::new())?,
+            ))
         };
         let nested = nested.iter().filter_map(error).collect();
         Self { own, nested }
@@ -98,12 +107,9 @@ impl<'a> Statuses<'a> {
 
     /// The error of the innermost reply that has carried a report about this call.
     fn error_of(&self, call: Option<&CallNumber>) -> Option<&ErrorStatus> {
-        let around = self
-            .nested
-            .iter()
-            .filter(|(outer, _)| call.is_some_and(|call| call.is_within(outer)));
-        let innermost = around.max_by_key(|(outer, _)| outer.parts().len());
-        innermost.map(|(_, error)| error).or(self.own)
+        let parts = call.map_or(&[][..], CallNumber::parts);
+        let mut around = (1..=parts.len()).rev().map(|length| &parts[..length]);
+        around.find_map(|outer| self.nested.get(outer)).or(self.own)
     }
 }
 
@@ -124,6 +130,7 @@ impl CallReports {
             generations: BTreeMap::new(),
             work: Vec::new(),
             tickets: Vec::new(),
+            agents: BTreeSet::new(),
             setback: None,
             doom: None,
         }
@@ -173,7 +180,11 @@ impl CallReports {
         values: impl IntoIterator<Item = &'a str>,
         error: Option<&ErrorStatus>,
     ) -> Option<String> {
-        let mut reports: Vec<_> = split_reports(values).collect();
+        // Only the first defect is reported, so a value of mere commas need not cost an error for each byte.
+        let mut has_short = false;
+        let counts =
+            |report: &&str| report.len() >= MIN_REPORT_BYTES || !std::mem::replace(&mut has_short, true);
+        let mut reports: Vec<_> = split_reports(values).filter(counts).collect();
         let mut problem = reports.is_empty().then(|| format!("{BRANCH_KEY} is missing"));
         let mut nested = Vec::new();
         for report in reports.extract_if(.., |report| form(report) == StatusReport::FORM) {
@@ -267,9 +278,14 @@ impl CallReports {
             });
         }
         let named = report.call.clone();
-        self.tickets.push(report);
+        self.add_ticket(report);
         self.explain_own_lock();
         Ok(Some(named))
+    }
+
+    fn add_ticket(&mut self, report: TicketReport) {
+        self.agents.insert(report.participant.clone());
+        self.tickets.push(report);
     }
 
     /// A call that is busy at a database in which the transaction has a ticket has probably waited for that
@@ -277,10 +293,7 @@ impl CallReports {
     fn explain_own_lock(&mut self) {
         if let Some(Doom::Refused { participant, reason }) = &mut self.doom
             && reason.cause() == Cause::Busy
-            && self
-                .tickets
-                .iter()
-                .any(|report| report.participant == *participant)
+            && self.agents.contains(participant)
         {
             *reason = Reason::failed(format!(
                 "another call of the same transaction holds locks in this database, and each call is an SQL transaction of \
@@ -388,8 +401,7 @@ impl CallReports {
 
     /// The participants that may hold work.
     pub fn members(&self) -> Members {
-        let agents = self.tickets.iter().map(|report| &report.participant);
-        self.generations.keys().chain(agents).cloned().collect()
+        self.generations.keys().chain(&self.agents).cloned().collect()
     }
 
     /// The claim for each member that has tickets.
@@ -475,7 +487,7 @@ impl CallReports {
                 (Ok(ticket), _)
                     if ticket.ticket.transaction() == self.transaction && !self.tickets.contains(&ticket) =>
                 {
-                    self.tickets.push(ticket.clone());
+                    self.add_ticket(ticket.clone());
                     ticket.call
                 }
                 (_, Ok(summary))

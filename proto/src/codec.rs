@@ -1,15 +1,22 @@
 //! The codec of the generated clients and servers, which is fast for messages with many small fields.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _};
 use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
 use tonic::Status;
 use tonic::codec::{self, DecodeBuf, EncodeBuf};
 
+use crate::v1::InitiatorCalls;
+
 /// Maximum capacity of the reused write buffer, in bytes. Larger messages are rare.
 const MAX_REUSED: usize = 64 * 1024;
+/// Limit of the calls in one batch of an initiator. An empty call has two bytes on the wire and hundreds in
+/// memory, so they are counted before they are decoded.
+const MAX_BATCH_CALLS: usize = 4096;
 
 /// Protobuf codec, wire-compatible with tonic's. tonic's codec checks the capacity of the connection's buffer
 /// at every field, which is slow for messages of many small fields; this codec encodes into its own buffer
@@ -66,12 +73,19 @@ impl<T: Message> codec::Encoder for Encoder<T> {
 #[derive(Debug)]
 pub(crate) struct Decoder<U>(PhantomData<U>);
 
-impl<U: Message + Default> codec::Decoder for Decoder<U> {
+impl<U: Message + Default + 'static> codec::Decoder for Decoder<U> {
     type Item = U;
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let message = U::decode(buffer.copy_to_bytes(buffer.remaining()));
+        let encoded = buffer.copy_to_bytes(buffer.remaining());
+        if TypeId::of::<U>() == TypeId::of::<InitiatorCalls>() && has_more_fields(&encoded, MAX_BATCH_CALLS) {
+            let error = format!("the batch has more than {MAX_BATCH_CALLS} calls; send several");
+            return Err(Status::invalid_argument(error));
+        }
+        // From a slice, so that fields of bytes are copied. Otherwise the smallest operation would keep its
+        // whole message in memory while it waits, and no limit would count that.
+        let message = U::decode(&encoded[..]);
         message.map(Some).map_err(|error| {
             // The status code that gRPC specifies for unreadable messages.
             let mut status = Status::internal(error.to_string());
@@ -79,4 +93,17 @@ impl<U: Message + Default> codec::Decoder for Decoder<U> {
             status
         })
     }
+}
+
+/// Whether a message has more fields than `limit`, without those of its parts. Decoding reports any defect.
+fn has_more_fields(mut encoded: &[u8], limit: usize) -> bool {
+    // A field has at least two bytes.
+    if encoded.len() <= 2 * limit {
+        return false;
+    }
+    let mut skip = || {
+        let (tag, kind) = decode_key(&mut encoded)?;
+        skip_field(kind, tag, &mut encoded, DecodeContext::default())
+    };
+    (0..=limit).all(|_| skip().is_ok())
 }

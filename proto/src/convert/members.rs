@@ -107,7 +107,7 @@ pub(crate) fn decode_names(
         let members = names_from_wire(field, &list.names)?;
         // Other implementations may send the names in any order. Only our sorted encoding is cached, so that
         // equal lists are always written as the same bytes. The received bytes are not cached, because they
-        // are a slice that would keep the whole message in memory.
+        // may be a slice that would keep a whole record in memory.
         if encoded.len() <= CACHED_BYTES {
             let ours = encode_names(members.iter().map(ParticipantId::as_str));
             if ours == encoded {
