@@ -43,6 +43,11 @@ pub(crate) enum DriverError {
          unknown, retry"
     )]
     TooManyRepeated { calls: usize, bytes: usize },
+    /// The unanswered calls of this node fill their memory; nothing was started (R14).
+    #[error(
+        "the calls that wait at this node have {bytes} bytes, the most that limits.in_flight_mib allows; nothing was started, retry"
+    )]
+    TooManyWaiting { bytes: usize },
     /// The request is larger than this cluster allows; nothing was started (R14).
     #[error(transparent)]
     NotAllowed(#[from] RequestError),

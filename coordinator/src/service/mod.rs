@@ -28,6 +28,7 @@
 
 mod access;
 mod admin;
+mod call_memory;
 mod caller;
 mod coordinator;
 mod forward;

@@ -28,7 +28,9 @@ impl From<DriverError> for Status {
             DriverError::Unknown | DriverError::PossiblyCommitted { .. } => {
                 with_retry_after(ErrorReason::OutcomeUnknown, message, NO_LEADER_RETRY)
             }
-            DriverError::Overloaded { .. } | DriverError::ParticipantOverloaded { .. } => {
+            DriverError::Overloaded { .. }
+            | DriverError::TooManyWaiting { .. }
+            | DriverError::ParticipantOverloaded { .. } => {
                 with_retry_after(ErrorReason::Overloaded, message, OVERLOAD_RETRY)
             }
             // Not `Overloaded`, which would promise that nothing was started: the transaction is already

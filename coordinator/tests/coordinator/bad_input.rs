@@ -214,6 +214,86 @@ async fn duplicate_submits_are_bounded_in_bytes() {
     assert!(answered > 170, "{answered}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_calls_are_bounded_in_bytes_whatever_their_operations() {
+    let cluster = TestCluster::start_with(1, "[limits]\nin_flight_mib = 4\n").await;
+    let (a, b) = (
+        TestParticipant::start(&cluster, "a").await,
+        TestParticipant::start(&cluster, "b").await,
+    );
+    a.change(|a| a.vote = None);
+    let large = |member, transaction: unanimo_core::TransactionId| v1::SubmitRequest {
+        idempotency_key: transaction.into(),
+        attempt: Some(v1::Attempt {
+            result: Some(vec![0; 3 << 20].into()),
+            ..Default::default()
+        }),
+        ..submit_request(transaction, &[(member, "x")])
+    };
+    // Five of these fit into four times the limit.
+    let (mut client, mut held) = (cluster.coordinator(0).await, Vec::new());
+    for transaction in [(); 5].map(|()| new_transaction()) {
+        held.push(submit_until_decided(&client, large(&a, transaction)));
+        let prepare = ReceivedMessage::prepare(transaction, Some("x"));
+        a.until_received(&prepare).await;
+    }
+    let sixth = large(&b, new_transaction());
+    let refused = until_known(async || client.submit(sixth.clone()).await).await;
+    assert_eq!(reason_of(&refused.unwrap_err()), Some(ErrorReason::Overloaded));
+    let small = cluster.submit_at(0, new_transaction(), &[(&b, "x")]).await;
+    assert_eq!(small.unwrap(), Decision::Commit);
+    a.change(|a| a.vote = Some(unanimo_core::Vote::Yes));
+    for answer in held {
+        answer.await.unwrap();
+    }
+    until_known(async || client.submit(sixth.clone()).await)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_of_too_many_calls_is_refused() {
+    let cluster = TestCluster::start(1).await;
+    let _a = TestParticipant::start(&cluster, "a").await;
+    let call = |number| v1::receipt::Call {
+        number: vec![number],
+        operations: 1,
+    };
+    let receipt = v1::Receipt {
+        generation: 1,
+        calls: (0..=65_536).map(call).collect(),
+    };
+    let commit = v1::CommitTransactionRequest {
+        cluster: "test".to_owned(),
+        transaction: new_transaction().into(),
+        participants: vec!["a".to_owned()],
+        receipts: [("a".to_owned(), receipt)].into(),
+        ..Default::default()
+    };
+    let mut client = cluster.coordinator(0).await;
+    let refused = until_known(async || client.commit(commit.clone()).await).await;
+    let refused = refused.unwrap_err();
+    assert_eq!(reason_of(&refused), Some(ErrorReason::Malformed));
+    assert!(refused.message().contains("limit is 65536"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_of_too_many_calls_ends_its_stream() {
+    let cluster = TestCluster::start(1).await;
+    let first_answer = async |count| {
+        let calls = vec![v1::InitiatorCall::default(); count];
+        let batch = futures::stream::iter([v1::InitiatorCalls { calls }]);
+        let answers = cluster.coordinator(0).await.exchange(batch).await?;
+        answers.into_inner().message().await
+    };
+    until_known(async || first_answer(4096).await).await.unwrap();
+    eventually("the refusal of the batch", async || {
+        let error = first_answer(4097).await.unwrap_err();
+        error.message().contains("more than 4096 calls").then_some(())
+    })
+    .await;
+}
+
 /// R12: a retry gets the original outcome, even if the limits have been lowered since.
 #[tokio::test(flavor = "multi_thread")]
 async fn lower_limits_do_not_refuse_transactions_committed_under_higher_ones() {

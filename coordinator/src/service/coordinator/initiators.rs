@@ -8,7 +8,7 @@ use unanimo_core::attempt::{self, Attempt};
 use unanimo_core::coordinator::{AnswerWhen, ClientKey, CommitRequest, KeyedRequest};
 use unanimo_core::{
     AbortReason, Cause, Decision, IdempotencyKey, Members, Operations, Output, Reason, Receipts,
-    TransactionId, Vote, access,
+    RequestError, TransactionId, Vote, access,
 };
 use unanimo_proto::identity::check_pinned;
 use unanimo_proto::v1::get_outcome_reply::Known;
@@ -23,6 +23,9 @@ use super::CoordinatorService;
 use crate::driver::{DecidedAttempt, DriverError, Timing};
 use crate::service::access::{check_may_use_keys, check_participants, client, holder, may_read_values};
 use crate::service::{GrpcResult, LeaderClient};
+
+/// Limit of the calls in the receipts of a transaction, which the worker thread copies several times.
+const MAX_RECEIPT_CALLS: usize = 65_536;
 
 /// The key of a call, and the aborted attempt that the call follows.
 struct KeyUse {
@@ -53,6 +56,27 @@ impl KeyUse {
     }
 }
 
+/// Refuses a list that no configuration allows, before it is parsed.
+fn check_count<T>(members: &[T]) -> Result<(), Status> {
+    let limit = unanimo_core::Limits::default().members;
+    match members.len() <= limit {
+        true => Ok(()),
+        false => Err(malformed(RequestError::TooManyBranches { limit })),
+    }
+}
+
+fn check_counts(commit: &v1::CommitTransactionRequest) -> Result<(), Status> {
+    check_count(&commit.participants)?;
+    check_count(&commit.branches)?;
+    let calls: usize = commit.receipts.values().map(|receipt| receipt.calls.len()).sum();
+    match calls <= MAX_RECEIPT_CALLS {
+        true => Ok(()),
+        false => Err(malformed(format!(
+            "the receipts have {calls} calls, the limit is {MAX_RECEIPT_CALLS}; split the transaction"
+        ))),
+    }
+}
+
 /// The operations in a `Commit`, each for one of its members.
 fn operations_for(members: &Members, branches: Vec<v1::Branch>) -> Result<Operations, Status> {
     let mut operations = Operations::new();
@@ -74,6 +98,7 @@ impl CoordinatorService {
         let message = request.get_ref();
         check_cluster(&self.cluster, &message.cluster)?;
         let transaction = transaction_from_wire(&message.transaction)?;
+        check_count(&message.branches)?;
         let key = KeyUse::parse(
             &message.idempotency_key,
             message.attempt.as_ref(),
@@ -127,6 +152,7 @@ impl CoordinatorService {
         let (message, caller) = (request.get_ref(), request.extensions());
         check_cluster(&self.cluster, &message.cluster)?;
         let transaction = transaction_from_wire(&message.transaction)?;
+        check_counts(message)?;
         let members = members_from_wire("participants", &message.participants)?;
         let receipts = receipts_from_wire(&message.receipts, &members)?;
         let operations = operations_for(&members, message.branches.clone())?;
@@ -147,6 +173,8 @@ impl CoordinatorService {
             message.answer_when(),
             message.attempt.as_ref(),
         );
+        // Decoded receipts take ten times the memory that is counted for them.
+        let (_, caller, _) = request.into_parts();
         let has_key = key.is_some();
         let work = CommitRequest::mixed(transaction, &members, &receipts, &operations);
         let decided = match key {
@@ -162,7 +190,7 @@ impl CoordinatorService {
             identity: self.identity_to_pin(),
             transaction: decided.transaction.into(),
             key_state: has_key.then(|| key_state(&decided)),
-            outcome: Some(self.outcome(decided, timing.answer_when, caller).await?),
+            outcome: Some(self.outcome(decided, timing.answer_when, &caller).await?),
             voting_timeout_ms: whole_milliseconds(timing.voting_timeout),
         }))
     }
@@ -174,6 +202,7 @@ impl CoordinatorService {
         let (message, caller) = (request.get_ref(), request.extensions());
         check_cluster(&self.cluster, &message.cluster)?;
         let transaction = transaction_from_wire(&message.transaction)?;
+        check_count(&message.participants)?;
         let members = match message.participants.as_slice() {
             [] => Members::new(),
             named => members_from_wire("participants", named)?,

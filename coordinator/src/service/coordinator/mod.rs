@@ -8,7 +8,8 @@ mod lock_waits;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryFutureExt as _};
+use futures::future::Either;
+use futures::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -21,6 +22,7 @@ use unanimo_trace::{Span, TraceContext};
 use unanimo_transport::exchange::{Answers, Initiators, answer_initiators};
 
 use super::access::check_participants;
+use super::call_memory::{CallMemory, Reservation};
 use super::caller::{FORWARDED, origin, set_origin};
 use super::rate_limit::RateLimit;
 use super::{Forwarder, GrpcResult, LeaderClient};
@@ -43,6 +45,7 @@ pub(crate) struct Context {
     forwarder: Forwarder,
     ids: Arc<dyn IdSource>,
     begins: RateLimit,
+    memory: CallMemory,
     /// Closes open streams at shutdown.
     stopping: CancellationToken,
 }
@@ -70,6 +73,7 @@ impl CoordinatorService {
             forwarder,
             ids,
             begins: RateLimit::new(config.limits.begins_per_second),
+            memory: CallMemory::default(),
             stopping,
         });
         Ok(Self { context })
@@ -79,6 +83,36 @@ impl CoordinatorService {
     pub(super) fn new_id(&self) -> Result<Option<TransactionId>, DriverError> {
         let time = self.driver.id_clocks()?.begin(self.driver.is_ready());
         Ok(time.map(|time| TransactionId::new(time, self.ids.random())))
+    }
+
+    /// Counts a message of this size as waiting, until the reservation is dropped.
+    pub(super) fn reserve(&self, message_bytes: usize) -> Result<Reservation<'_>, DriverError> {
+        self.memory.reserve(message_bytes, &self.driver.limits())
+    }
+
+    /// Answers a call in the trace of its caller, counts its memory meanwhile, and counts the refusal if
+    /// there is one. Refusals count at the node that the caller reached, not at the leader that gets the
+    /// forwarded call. Not `async`, because the future would then hold the request twice.
+    fn counted<Q: prost::Message, A, F>(
+        &self,
+        call: Call,
+        request: Request<Q>,
+        answer: impl FnOnce(Request<Q>) -> F,
+    ) -> impl Future<Output = GrpcResult<A>>
+    where
+        F: Future<Output = GrpcResult<A>>,
+    {
+        let is_forwarded = is_forwarded(request.metadata());
+        let caller = Span::remote(TraceContext::from_headers(request.metadata().as_ref()));
+        let answering = match self.reserve(request.get_ref().encoded_len()) {
+            Ok(reservation) => Either::Left(answer(request).inspect(move |_| drop(reservation))),
+            Err(full) => Either::Right(std::future::ready(Err(Status::from(full)))),
+        };
+        caller.scope(answering).inspect_err(move |error| {
+            if !is_forwarded {
+                metrics::count_refusal(call, reason_of(error));
+            }
+        })
     }
 
     /// The identity that replies name.
@@ -96,11 +130,12 @@ impl Coordinator for CoordinatorService {
     type ExchangeStream = Answers<Initiators>;
 
     async fn submit(&self, request: Request<v1::SubmitRequest>) -> GrpcResult<v1::SubmitReply> {
-        counted(Call::Submit, request, |request| self.answer_submit(request)).await
+        self.counted(Call::Submit, request, |request| self.answer_submit(request))
+            .await
     }
 
     async fn begin(&self, request: Request<v1::BeginRequest>) -> GrpcResult<v1::BeginReply> {
-        counted(Call::Begin, request, async |request| {
+        self.counted(Call::Begin, request, async |request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             self.driver.check_disks()?;
             let per_second = self.driver.limits().begins_per_second;
@@ -136,18 +171,21 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::CommitTransactionRequest>,
     ) -> GrpcResult<v1::CommitTransactionReply> {
-        counted(Call::Commit, request, |request| self.answer_commit(request)).await
+        self.counted(Call::Commit, request, |request| self.answer_commit(request))
+            .await
     }
 
     async fn abort(
         &self,
         request: Request<v1::AbortTransactionRequest>,
     ) -> GrpcResult<v1::AbortTransactionReply> {
-        counted(Call::Abort, request, |request| self.answer_abort(request)).await
+        self.counted(Call::Abort, request, |request| self.answer_abort(request))
+            .await
     }
 
     async fn get_outcome(&self, request: Request<v1::GetOutcomeRequest>) -> GrpcResult<v1::GetOutcomeReply> {
-        counted(Call::GetOutcome, request, |request| self.answer_query(request)).await
+        self.counted(Call::GetOutcome, request, |request| self.answer_query(request))
+            .await
     }
 
     async fn get_revocations(
@@ -162,10 +200,11 @@ impl Coordinator for CoordinatorService {
 
     async fn inquire(&self, request: Request<v1::InquireRequest>) -> GrpcResult<v1::InquireReply> {
         let is_forwarded = is_forwarded(request.metadata());
-        let reply = counted(Call::Inquire, request, async |request| {
-            self.answer_inquiries(request).await
-        })
-        .await?;
+        let reply = self
+            .counted(Call::Inquire, request, async |request| {
+                self.answer_inquiries(request).await
+            })
+            .await?;
         if !is_forwarded {
             count_answers(&reply.get_ref().answers);
         }
@@ -176,11 +215,12 @@ impl Coordinator for CoordinatorService {
         &self,
         request: Request<v1::ReportWaitsRequest>,
     ) -> GrpcResult<v1::ReportWaitsReply> {
-        counted(Call::ReportWaits, request, |request| self.answer_waits(request)).await
+        self.counted(Call::ReportWaits, request, |request| self.answer_waits(request))
+            .await
     }
 
     async fn register(&self, request: Request<v1::RegisterRequest>) -> GrpcResult<v1::RegisterReply> {
-        counted(Call::Register, request, async |mut request| {
+        self.counted(Call::Register, request, async |mut request| {
             check_cluster(&self.cluster, &request.get_ref().cluster)?;
             let origin = origin(&request, &self.address);
             if !self.driver.is_ready() {
@@ -226,26 +266,6 @@ impl Coordinator for CoordinatorService {
 
 fn is_forwarded(metadata: &MetadataMap) -> bool {
     metadata.contains_key(FORWARDED)
-}
-
-/// Answers a call in the trace of its caller, and counts the refusal if there is one. Refusals count at the
-/// node that the caller reached, not at the leader that gets the forwarded call. Not `async`, because the
-/// future would then hold the request twice.
-fn counted<Q, A, F>(
-    call: Call,
-    request: Request<Q>,
-    answer: impl FnOnce(Request<Q>) -> F,
-) -> impl Future<Output = GrpcResult<A>>
-where
-    F: Future<Output = GrpcResult<A>>,
-{
-    let is_forwarded = is_forwarded(request.metadata());
-    let caller = Span::remote(TraceContext::from_headers(request.metadata().as_ref()));
-    caller.scope(answer(request)).inspect_err(move |error| {
-        if !is_forwarded {
-            metrics::count_refusal(call, reason_of(error));
-        }
-    })
 }
 
 /// Counts the answers of a call with inquiries. Refused inquiries also count as refusals.

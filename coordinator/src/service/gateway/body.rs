@@ -1,15 +1,23 @@
 //! Reads and parses the body of a request. The transport bounds its time, and the memory of all bodies
 //! together.
+//!
+//! The workers of the runtime also send Raft's heartbeats, and a small machine has only one. So a large body
+//! is parsed on another thread. Its text is dropped before the request waits for anything else.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE, EXPECT};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use tonic::Status;
 use tonic::body::Body;
 use unanimo_transport::MAX_MESSAGE_BYTES;
 
@@ -20,9 +28,45 @@ const BOM: char = '\u{feff}';
 /// Limits for reading the body of a refused request.
 const DISCARD_BYTES: u64 = 64 * 1024;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
+/// A body up to this size is parsed on the worker, in less than a millisecond.
+const SMALL_BYTES: usize = 16 * 1024;
 
-/// Reads the text of a JSON body. A request without a body needs no content type.
-pub(super) async fn read(headers: &HeaderMap, body: &mut Body) -> Result<String, Problem> {
+/// Parses as many large bodies at a time as the runtime has workers.
+pub(super) struct BodyParser(Arc<Semaphore>);
+
+impl BodyParser {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(
+            Handle::current().metrics().num_workers(),
+        )))
+    }
+
+    /// Reads a body, and returns what `parse` makes of its text.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        headers: &HeaderMap,
+        body: &mut Body,
+        parse: impl FnOnce(&str) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let bytes = receive(headers, body).await?;
+        // The body counts as an unfinished message until it is dropped, which bounds the queue.
+        let counted = std::mem::replace(body, Body::empty());
+        if bytes.len() <= SMALL_BYTES {
+            return parse(text(&bytes)?);
+        }
+        let turn = Arc::clone(&self.0).acquire_owned().await;
+        let parsing = spawn_blocking(move || {
+            // The thread goes on if the caller leaves.
+            let _held = (turn, counted);
+            parse(text(&bytes)?)
+        });
+        let failed = |error| Status::internal(format!("the body was not parsed: {error}"));
+        parsing.await.map_err(failed)?
+    }
+}
+
+/// Reads a JSON body. A request without a body needs no content type.
+async fn receive(headers: &HeaderMap, body: &mut Body) -> Result<Vec<u8>, Problem> {
     if body.size_hint().lower() > MAX_MESSAGE_BYTES as u64 {
         return Err(Problem::too_large());
     }
@@ -36,12 +80,14 @@ pub(super) async fn read(headers: &HeaderMap, body: &mut Body) -> Result<String,
         }
         bytes.extend_from_slice(&data);
     }
-    // The body counts as an unfinished message until it is dropped.
-    *body = Body::empty();
     if !bytes.is_empty() {
         check_type(headers)?;
     }
-    String::from_utf8(bytes).map_err(|error| {
+    Ok(bytes)
+}
+
+fn text(bytes: &[u8]) -> Result<&str, Problem> {
+    str::from_utf8(bytes).map_err(|error| {
         Problem::malformed(format!(
             "the body is not UTF-8 ({error}); Windows PowerShell writes files in UTF-16 unless it is told -Encoding utf8"
         ))
@@ -49,7 +95,7 @@ pub(super) async fn read(headers: &HeaderMap, body: &mut Body) -> Result<String,
 }
 
 /// Parses a body that is one object. An empty body is an empty object.
-pub(super) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Problem> {
+pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
     let json = match text.strip_prefix(BOM).unwrap_or(text) {
         blank if blank.trim_ascii().is_empty() => "{}",
         // serde would also read an array as a struct.

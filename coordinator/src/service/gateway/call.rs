@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::request::Parts;
 use tokio::time::{Instant, timeout_at};
+use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor as _;
 use tonic::{Extensions, Request, Status};
@@ -53,6 +54,15 @@ impl<'a> Call<'a> {
             timeout: DEFAULT_TIMEOUT,
             began: Instant::now(),
         })
+    }
+
+    /// Reads the body, and returns what `parse` makes of it. All work that grows with the body belongs there.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        body: &mut Body,
+        parse: impl FnOnce(&str) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        self.node.parser.read(&self.head.headers, body, parse).await
     }
 
     /// Starts the time for the answer, once the body has arrived.

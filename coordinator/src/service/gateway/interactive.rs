@@ -5,10 +5,17 @@
 //! node aborts instead. The cluster records such an abort as requested, so its cause comes from the reports,
 //! which are the same in a repeated request.
 
+use std::collections::BTreeMap;
+use std::fmt;
+
 use http::{HeaderMap, HeaderValue, StatusCode};
+use serde::de::{Deserializer, Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use unanimo_core::{CallNumber, Cause, IdempotencyKey, Members, Output, Reason, TransactionId};
+use tonic::body::Body;
+use unanimo_core::{
+    CallNumber, Cause, ClusterId, IdempotencyKey, Members, Output, ParticipantId, Reason, TransactionId,
+};
 use unanimo_proto::v1::coordinator_server::Coordinator as _;
 use unanimo_proto::{
     BRANCH_KEY, CallReports, Context, Doom, members_to_wire, operation_branches, operations_to_wire,
@@ -17,9 +24,10 @@ use unanimo_proto::{
 
 use super::answer::{Answer, State};
 use super::call::{needs_key, parse_id, parse_timeout};
-use super::canonical::{Object, canonical};
+use super::canonical::canonical;
 use super::look_up::latest_attempt;
-use super::{Call, Problem, Response, body, submit};
+use super::submit::Branches;
+use super::{Call, Problem, Response, body};
 
 /// The time for the calls of a transaction, if its initiator gives none.
 const DEFAULT_TIMEOUT_MS: u32 = 30_000;
@@ -52,13 +60,16 @@ struct CallReply {
     branch: Option<String>,
 }
 
+/// The field `calls`.
+#[derive(Default)]
+struct Calls(Vec<CallReply>);
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct CommitBody<'a> {
-    calls: Vec<CallReply>,
+struct CommitBody {
+    calls: Calls,
     /// One-shot operations for further members.
-    #[serde(borrow)]
-    branches: Option<Object<'a>>,
+    branches: Option<Branches>,
     result: Option<Box<RawValue>>,
     after: Option<String>,
     timeout_ms: Option<u32>,
@@ -69,7 +80,7 @@ struct CommitBody<'a> {
 #[serde(deny_unknown_fields)]
 struct AbortBody {
     #[serde(default)]
-    calls: Vec<CallReply>,
+    calls: Calls,
     refusal: Option<Box<RawValue>>,
     message: Option<String>,
     after: Option<String>,
@@ -77,9 +88,8 @@ struct AbortBody {
 }
 
 /// Returns a new id, or the key's outcome if that is final. Records nothing.
-pub(super) async fn begin(mut call: Call<'_>, text: String) -> Result<Response, Problem> {
-    let BeginBody { timeout_ms } = body::parse(&text)?;
-    drop(text);
+pub(super) async fn begin(mut call: Call<'_>, body: &mut Body) -> Result<Response, Problem> {
+    let BeginBody { timeout_ms } = call.read(body, body::parse).await?;
     let remaining = parse_timeout(timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS))?;
     call.start(None)?;
     call.require_attempts()?;
@@ -119,44 +129,115 @@ pub(super) async fn begin(mut call: Call<'_>, text: String) -> Result<Response, 
     Ok(Answer::new(State::Begun(new), reply.identity).into_response())
 }
 
-pub(super) async fn commit(mut call: Call<'_>, id: TransactionId, text: String) -> Result<Response, Problem> {
-    let body: CommitBody<'_> = body::parse(&text)?;
-    let branches = body
-        .branches
-        .map(submit::branches)
-        .transpose()?
-        .unwrap_or_default();
-    call.start(body.timeout_ms)?;
-    let ending = Ending::new(&call, id, body.calls, body.after.as_deref())?;
-    let result = body.result.map(|result| output("result", &result)).transpose()?;
-    if result.is_some() && ending.key.is_none() {
+pub(super) async fn commit(call: Call<'_>, id: TransactionId, body: &mut Body) -> Result<Response, Problem> {
+    end(call, id, body, Verdict::of_commit).await
+}
+
+pub(super) async fn abort(call: Call<'_>, id: TransactionId, body: &mut Body) -> Result<Response, Problem> {
+    end(call, id, body, Verdict::of_abort).await
+}
+
+async fn end(
+    mut call: Call<'_>,
+    transaction: TransactionId,
+    body: &mut Body,
+    judge: fn(&str, ClusterId, TransactionId) -> Result<Verdict, Problem>,
+) -> Result<Response, Problem> {
+    let cluster = call.node.cluster.clone();
+    let verdict = call
+        .read(body, move |text| judge(text, cluster, transaction))
+        .await?;
+    call.start(verdict.timeout_ms)?;
+    let key = call.key()?;
+    if verdict.after.is_some() && key.is_none() {
+        return Err(needs_key("after"));
+    }
+    // Below this level a leader may drop the receipts.
+    call.require_attempts()?;
+    if verdict.result.is_some() && key.is_none() {
         return Err(needs_key("result"));
     }
-    let answer = match ending.reports.doom() {
-        Some(_) => ending.abort(None).await?,
-        None => {
-            ending
-                .commit(branches, result, body.voting_timeout_ms.unwrap_or_default())
-                .await?
-        }
+    let ending = Ending {
+        call: &call,
+        transaction,
+        joined: verdict.joined,
+        key,
+        after: verdict.after,
+    };
+    let answer = match verdict.action {
+        Action::Commit(work) => ending.commit(work, verdict.result).await?,
+        Action::Abort(blamed) => ending.abort(blamed).await?,
     };
     Ok(answer.into_response())
 }
 
-pub(super) async fn abort(mut call: Call<'_>, id: TransactionId, text: String) -> Result<Response, Problem> {
-    let body: AbortBody = body::parse(&text)?;
-    drop(text);
-    call.start(body.timeout_ms)?;
-    let ending = Ending::new(&call, id, body.calls, body.after.as_deref())?;
-    let value = body.refusal.map(|value| output("refusal", &value)).transpose()?;
-    let refusal = match (value, body.message) {
-        (Some(value), message) => {
-            let text = message.unwrap_or_else(|| String::from_utf8_lossy(value.as_bytes()).into());
-            Some(Reason::refused_with(text, value))
-        }
-        (None, message) => message.map(|text| Reason::new(Cause::Refused, text)),
-    };
-    Ok(ending.abort(refusal).await?.into_response())
+/// All that remains of the body of a commit or an abort while the request waits.
+struct Verdict {
+    /// The participants that may hold work of the calls.
+    joined: Members,
+    action: Action,
+    result: Option<Output>,
+    after: Option<TransactionId>,
+    timeout_ms: Option<u32>,
+}
+
+enum Action {
+    Commit(Work),
+    Abort(Option<Blame>),
+}
+
+/// See [`CallReports::blame`].
+type Blame = (Option<ParticipantId>, Reason);
+
+struct Work {
+    /// One-shot operations for further members.
+    branches: Vec<v1::Branch>,
+    claims: Vec<v1::Branch>,
+    receipts: BTreeMap<String, v1::Receipt>,
+    voting_timeout_ms: u32,
+}
+
+impl Verdict {
+    fn of_commit(text: &str, cluster: ClusterId, transaction: TransactionId) -> Result<Self, Problem> {
+        let body: CommitBody = body::parse(text)?;
+        let reports = body.calls.reports(cluster, transaction)?;
+        let action = match reports.doom() {
+            Some(_) => Action::Abort(reports.blame(None)),
+            None => Action::Commit(Work {
+                branches: body.branches.unwrap_or_default().0,
+                claims: operations_to_wire(&reports.operations()),
+                receipts: receipts_to_wire(&reports.receipts()),
+                voting_timeout_ms: body.voting_timeout_ms.unwrap_or_default(),
+            }),
+        };
+        Ok(Self {
+            joined: reports.members(),
+            action,
+            result: body.result.map(|result| output("result", &result)).transpose()?,
+            after: parse_id("after", body.after.as_deref())?,
+            timeout_ms: body.timeout_ms,
+        })
+    }
+
+    fn of_abort(text: &str, cluster: ClusterId, transaction: TransactionId) -> Result<Self, Problem> {
+        let body: AbortBody = body::parse(text)?;
+        let reports = body.calls.reports(cluster, transaction)?;
+        let value = body.refusal.map(|value| output("refusal", &value)).transpose()?;
+        let refusal = match (value, body.message) {
+            (Some(value), message) => {
+                let text = message.unwrap_or_else(|| String::from_utf8_lossy(value.as_bytes()).into());
+                Some(Reason::refused_with(text, value))
+            }
+            (None, message) => message.map(|text| Reason::new(Cause::Refused, text)),
+        };
+        Ok(Self {
+            joined: reports.members(),
+            action: Action::Abort(reports.blame(refusal)),
+            result: None,
+            after: parse_id("after", body.after.as_deref())?,
+            timeout_ms: body.timeout_ms,
+        })
+    }
 }
 
 /// The initiator's own result or refusal.
@@ -171,51 +252,14 @@ fn output(field: &str, value: &RawValue) -> Result<Output, Problem> {
 struct Ending<'a> {
     call: &'a Call<'a>,
     transaction: TransactionId,
-    reports: CallReports,
+    joined: Members,
     key: Option<IdempotencyKey>,
     after: Option<TransactionId>,
 }
 
-impl<'a> Ending<'a> {
-    fn new(
-        call: &'a Call<'a>,
-        transaction: TransactionId,
-        replies: Vec<CallReply>,
-        after: Option<&str>,
-    ) -> Result<Self, Problem> {
-        let (key, after) = (call.key()?, parse_id("after", after)?);
-        if after.is_some() && key.is_none() {
-            return Err(needs_key("after"));
-        }
-        if replies.len() > MAX_CALLS {
-            return Err(Problem::malformed(format!(
-                "calls: {} are too many, the limit is {MAX_CALLS}",
-                replies.len()
-            )));
-        }
-        // Below this level a leader may drop the receipts.
-        call.require_attempts()?;
-        let mut reports = CallReports::new(call.node.cluster.clone(), transaction);
-        for (number, reply) in (1..).zip(replies) {
-            let noted = reply.note_in(&mut reports, number);
-            noted.map_err(|error| Problem::malformed(format!("call {number}: {error}")))?;
-        }
-        Ok(Self {
-            call,
-            transaction,
-            reports,
-            key,
-            after,
-        })
-    }
-
-    async fn commit(
-        &self,
-        mut branches: Vec<v1::Branch>,
-        result: Option<Output>,
-        voting_timeout_ms: u32,
-    ) -> Result<Answer, Problem> {
-        let (call, joined) = (self.call, self.reports.members());
+impl Ending<'_> {
+    async fn commit(&self, work: Work, result: Option<Output>) -> Result<Answer, Problem> {
+        let (call, joined, mut branches) = (self.call, &self.joined, work.branches);
         let further = operation_branches(branches.clone()).map_err(Problem::malformed)?;
         if let Some((twice, _)) = further.iter().find(|(member, _)| joined.contains(member)) {
             self.send_abort(None).await?;
@@ -225,7 +269,7 @@ impl<'a> Ending<'a> {
         }
         let further = further.into_iter().map(|(member, _)| member);
         let members: Members = joined.iter().cloned().chain(further).collect();
-        branches.extend(operations_to_wire(&self.reports.operations()));
+        branches.extend(work.claims);
         if members.is_empty() {
             return Err(Problem::malformed(
                 "no participant has joined in these calls, so there is nothing to commit",
@@ -235,9 +279,9 @@ impl<'a> Ending<'a> {
             cluster: call.cluster(),
             transaction: self.transaction.into(),
             participants: members_to_wire(&members),
-            receipts: receipts_to_wire(&self.reports.receipts()),
+            receipts: work.receipts,
             branches,
-            voting_timeout_ms,
+            voting_timeout_ms: work.voting_timeout_ms,
             idempotency_key: self.key.as_ref().map_or(String::new(), ToString::to_string),
             attempt: self.key.as_ref().map(|_| v1::Attempt {
                 result: result.as_ref().map(Output::to_shared),
@@ -255,8 +299,7 @@ impl<'a> Ending<'a> {
 
     /// Aborts. A refusal, the initiator's or a service's, becomes the key's answer, unless it may be the mere
     /// consequence of an accident.
-    async fn abort(&self, own_refusal: Option<Reason>) -> Result<Answer, Problem> {
-        let blamed = self.reports.blame(own_refusal);
+    async fn abort(&self, blamed: Option<Blame>) -> Result<Answer, Problem> {
         if let (Some(key), Some((_, reason))) = (&self.key, &blamed)
             && reason.cause() == Cause::Refused
         {
@@ -281,7 +324,7 @@ impl<'a> Ending<'a> {
         let request = call.request(v1::AbortTransactionRequest {
             cluster: call.cluster(),
             transaction: self.transaction.into(),
-            participants: members_to_wire(&self.reports.members()),
+            participants: members_to_wire(&self.joined),
             idempotency_key: refusal.map_or(String::new(), |(key, _)| key.to_string()),
             attempt: refusal.map(|(_, reason)| v1::Attempt {
                 refusal: Some(reason.into()),
@@ -290,6 +333,42 @@ impl<'a> Ending<'a> {
             ..Default::default()
         });
         Answer::decided(call.reply(call.node.service.abort(request)).await?)
+    }
+}
+
+impl Calls {
+    fn reports(self, cluster: ClusterId, transaction: TransactionId) -> Result<CallReports, Problem> {
+        let mut reports = CallReports::new(cluster, transaction);
+        for (number, reply) in (1..).zip(self.0) {
+            let noted = reply.note_in(&mut reports, number);
+            noted.map_err(|error| Problem::malformed(format!("call {number}: {error}")))?;
+        }
+        Ok(reports)
+    }
+}
+
+impl<'de> Deserialize<'de> for Calls {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Calls {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut replies: A) -> Result<Self, A::Error> {
+        while let Some(reply) = replies.next_element()? {
+            if self.0.len() == MAX_CALLS {
+                let error = format!("calls: there are too many, the limit is {MAX_CALLS}");
+                return Err(A::Error::custom(error));
+            }
+            self.0.push(reply);
+        }
+        Ok(self)
     }
 }
 

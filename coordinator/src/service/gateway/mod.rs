@@ -38,6 +38,7 @@ use unanimo_core::ClusterId;
 use unanimo_proto::{OPENAPI, forbidden, is_grpc};
 use unanimo_transport::with_reflection;
 
+use self::body::BodyParser;
 use self::call::Call;
 use self::problem::Problem;
 use self::route::Route;
@@ -63,6 +64,7 @@ struct Node {
     service: CoordinatorService,
     driver: Driver,
     access: AccessLayer,
+    parser: BodyParser,
     stopping: CancellationToken,
 }
 
@@ -80,6 +82,7 @@ impl Gateway {
             service,
             driver,
             access,
+            parser: BodyParser::new(),
             stopping,
         });
         Self { node, other_grpc }
@@ -142,18 +145,12 @@ impl Node {
         }
         let call = Call::new(self, head)?;
         match route {
-            Route::Submit => submit::submit(call, body::read(&head.headers, body).await?).await,
+            Route::Submit => submit::submit(call, body).await,
             Route::LookUpKey => look_up::by_key(call, head.uri.query().unwrap_or_default()).await,
             Route::LookUpId => look_up::by_id(call, route.id_in(head.uri.path())?).await,
-            Route::Begin => interactive::begin(call, body::read(&head.headers, body).await?).await,
-            Route::Commit => {
-                let transaction = route.id_in(head.uri.path())?;
-                interactive::commit(call, transaction, body::read(&head.headers, body).await?).await
-            }
-            Route::Abort => {
-                let transaction = route.id_in(head.uri.path())?;
-                interactive::abort(call, transaction, body::read(&head.headers, body).await?).await
-            }
+            Route::Begin => interactive::begin(call, body).await,
+            Route::Commit => interactive::commit(call, route.id_in(head.uri.path())?, body).await,
+            Route::Abort => interactive::abort(call, route.id_in(head.uri.path())?, body).await,
             Route::Description => Ok(response(StatusCode::OK, "application/yaml", OPENAPI)),
         }
     }

@@ -5,21 +5,28 @@
 //! client knows that the request may still commit. Any other abort is reported. The client may rely on it, so
 //! only a request that names it in `after` goes on.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
+use prost::Message as _;
 use serde::Deserialize;
+use serde::de::{Deserializer, Error as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
+use tonic::body::Body;
 use unanimo_core::attempt::{self, NextAttempt};
-use unanimo_core::{IdempotencyKey, Limits, Operation, ParticipantId, TransactionId, abbreviate};
+use unanimo_core::{
+    IdempotencyKey, Limits, Operation, ParticipantId, RequestError, TransactionId, abbreviate,
+};
 use unanimo_proto::v1;
 use unanimo_proto::v1::coordinator_server::Coordinator as _;
 use unanimo_transport::check_size;
 
 use super::answer::{Answer, State};
 use super::call::{needs_key, parse_id};
-use super::canonical::{Object, canonical};
+use super::canonical::{canonical, repeated_member};
 use super::{Call, Problem, Response, body};
 use crate::service::status::no_leader;
 
@@ -28,28 +35,25 @@ const LONGEST_BACKOFF: Duration = Duration::from_millis(250);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SubmitBody<'a> {
-    #[serde(borrow)]
-    branches: Object<'a>,
+struct SubmitBody {
+    branches: Branches,
     transaction: Option<String>,
     after: Option<String>,
     timeout_ms: Option<u32>,
     voting_timeout_ms: Option<u32>,
 }
 
-pub(super) async fn submit(mut call: Call<'_>, text: String) -> Result<Response, Problem> {
-    let body: SubmitBody<'_> = body::parse(&text)?;
+pub(super) async fn submit(mut call: Call<'_>, body: &mut Body) -> Result<Response, Problem> {
+    let body: SubmitBody = call.read(body, body::parse).await?;
     call.start(body.timeout_ms)?;
     let transaction = parse_id("transaction", body.transaction.as_deref())?;
     let after = parse_id("after", body.after.as_deref())?;
     let work = v1::SubmitRequest {
         cluster: call.cluster(),
         voting_timeout_ms: body.voting_timeout_ms.unwrap_or_default(),
-        branches: branches(body.branches)?,
+        branches: body.branches.0,
         ..Default::default()
     };
-    // The limit on transactions in flight counts only their operations.
-    drop(text);
     let answer = match (call.key()?, transaction, after) {
         (Some(key), None, after) => run_attempts(&call, &work, &key, after).await?,
         (None, Some(transaction), None) => send(&call, work, transaction).await?,
@@ -63,17 +67,41 @@ pub(super) async fn submit(mut call: Call<'_>, text: String) -> Result<Response,
     Ok(answer.into_response())
 }
 
-pub(super) fn branches(Object(members): Object<'_>) -> Result<Vec<v1::Branch>, Problem> {
-    let limit = Limits::default().members;
-    if members.len() > limit {
-        let error = unanimo_core::RequestError::TooManyBranches { limit };
-        return Err(Problem::malformed(error));
+/// The field `branches`, sorted by name and in canonical form.
+#[derive(Default)]
+pub(super) struct Branches(pub(super) Vec<v1::Branch>);
+
+impl<'de> Deserialize<'de> for Branches {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
     }
-    let parse = |(name, value): (String, &RawValue)| {
-        let refuse = |error| Problem::malformed(format!("the branch {:?}: {error}", abbreviate(&name, 200)));
-        branch(&name, value).map_err(refuse)
-    };
-    members.into_iter().map(parse).collect()
+}
+
+impl<'de> Visitor<'de> for Branches {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self, A::Error> {
+        let (mut members, limit) = (BTreeMap::new(), Limits::default().members);
+        while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
+            if members.contains_key(&name) {
+                return Err(A::Error::custom(repeated_member(&name)));
+            }
+            if members.len() == limit {
+                return Err(A::Error::custom(RequestError::TooManyBranches { limit }));
+            }
+            members.insert(name, value);
+        }
+        let parse = |(name, value): (String, &RawValue)| {
+            let refuse =
+                |error| A::Error::custom(format!("the branch {:?}: {error}", abbreviate(&name, 200)));
+            branch(&name, value).map_err(refuse)
+        };
+        members.into_iter().map(parse).collect::<Result<_, _>>().map(Self)
+    }
 }
 
 /// The branch of a member that is called `participant` or `participant/operation`.
@@ -132,6 +160,10 @@ async fn run_attempts(
             if !fits || call.node.stopping.is_cancelled() {
                 return Err(Problem::out_of_time(abort));
             }
+            // Between two attempts no call of the service counts the operations.
+            let Ok(_reservation) = call.node.service.reserve(work.encoded_len()) else {
+                return Err(Problem::out_of_time(abort));
+            };
             sleep(pause).await;
             backoff = LONGEST_BACKOFF.min(backoff * 2);
         }

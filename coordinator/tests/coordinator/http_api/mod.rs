@@ -3,6 +3,7 @@
 mod bad_input;
 mod curl;
 mod interactive;
+mod large_requests;
 mod manual;
 mod openapi;
 mod submit;
