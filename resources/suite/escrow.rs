@@ -10,11 +10,15 @@ use unanimo_participant::{Bytes, Preparation, ResourceManager};
 use super::batches::Caller;
 use super::cluster::{Process, Shop, submit_bytes};
 use super::holds::HOUR;
-use crate::dialect::{COUNT_UPDATES, Options, connect_escrow};
+use crate::dialect::{
+    COUNT_UPDATES, LOCK_ACCOUNTS, Options, RowLock, UNUSUAL_COLUMNS, connect_escrow, is_accepted,
+    not_enforced,
+};
 use crate::support::{TIMEOUT, World, transaction};
 
 pub(crate) const TABLES: &str = "create table accounts (name varchar(40) primary key, cents bigint not null, \
-     pending_debits bigint not null default 0, pending_credits bigint not null default 0); \
+     pending_debits bigint not null default 0, pending_credits bigint not null default 0, \
+     constraint covered check (cents - pending_debits >= 0)); \
      create table ledger (id varchar(36) not null, name varchar(40) not null, cents bigint not null); \
      insert into accounts (name, cents) values ('ann', 100), ('bob', 100)";
 
@@ -45,6 +49,32 @@ async fn bank(name: &str) -> World {
     world
 }
 
+/// A bank whose accounts have only these check constraints.
+async fn bank_with(name: &str, checks: &[&str]) -> World {
+    let world = bank(name).await;
+    world.run("alter table accounts drop constraint covered").await;
+    for check in checks {
+        world
+            .run(&format!("alter table accounts add check ({check})"))
+            .await;
+    }
+    world
+}
+
+/// Runs the statements that refused starts ask for, and returns their number.
+async fn follow_remedies(world: &World, escrow: &Escrow) -> usize {
+    for count in 0..=2 {
+        let Err(error) = connect_escrow(world.options(), escrow.clone()).await else {
+            return count;
+        };
+        let error = error.to_string();
+        world
+            .run(&error[error.find("alter table").expect(&error)..])
+            .await;
+    }
+    panic!("the remedies have no effect")
+}
+
 async fn start(world: &World, shares_journal: bool, escrow: Escrow) -> Caller<impl ResourceManager + use<>> {
     let mut options = world.options();
     options.shares_journal = shares_journal;
@@ -73,7 +103,8 @@ fn assert_votes(votes: &[Preparation], expected: &[Option<EscrowRefusal>]) {
 #[tokio::test]
 async fn the_bounds_hold_however_the_pending_operations_end() {
     for shares_journal in [false, true] {
-        let world = bank(&format!("escrow_bounds_{shares_journal}")).await;
+        let checks = ["cents - pending_debits >= -10", "cents + pending_credits <= 150"];
+        let world = bank_with(&format!("escrow_bounds_{shares_journal}"), &checks).await;
         let caller = start(&world, shares_journal, accounts().minimum(-10).maximum(150)).await;
         let key = || json!("ann");
         let (operations, expected): (Vec<_>, Vec<_>) = [
@@ -110,6 +141,79 @@ async fn the_bounds_hold_however_the_pending_operations_end() {
         let own = format!("select count(*) from ledger where id = '{}'", transaction(6));
         assert_eq!(world.number(&own).await, 2);
     }
+}
+
+#[tokio::test]
+async fn other_code_cannot_take_what_a_pending_operation_needs() {
+    let world = bank_with("escrow_other_code", &[]).await;
+    // A row that is outside of the bounds already does not stand in the way of the remedy.
+    world
+        .run("update accounts set cents = -5 where name = 'bob'")
+        .await;
+    let escrow = accounts().maximum(150);
+    follow_remedies(&world, &escrow).await;
+    let caller = start(&world, false, escrow).await;
+    let votes = caller
+        .votes(0, [debit("ann", 60), credit("ann", 30), credit("bob", 1)])
+        .await;
+    assert_votes(&votes, &[None, None, None]);
+    let set = async |cents: i64| {
+        let update = format!("update accounts set cents = {cents} where name = 'ann'");
+        is_accepted(&world, &update).await
+    };
+    let accepted = [set(120).await, set(60).await, set(121).await, set(59).await];
+    assert_eq!(caller.commit_all([0, 2]).await, [true; 2]);
+    assert_eq!(account(&world, "ann").await, [0, 0, 30, -60]);
+    assert_eq!(accepted, [true, true, false, false]);
+}
+
+#[tokio::test]
+async fn only_an_enforced_constraint_for_the_bound_counts() {
+    let near_misses = [
+        "cents >= 0",
+        "cents - pending_debits >= -1",
+        "cents - pending_credits >= 0",
+        "cents - pending_debits >= 0 or name = 'ann'",
+    ];
+    let world = bank_with("escrow_checks", &near_misses).await;
+    if let Some(clause) = not_enforced(&world).await {
+        world
+            .run(&format!(
+                "alter table accounts add check (cents - pending_debits >= 0) {clause}"
+            ))
+            .await;
+    }
+    assert_eq!(follow_remedies(&world, &accounts()).await, 1);
+    assert_eq!(follow_remedies(&world, &accounts().minimum(i64::MIN)).await, 0);
+    let wide = accounts().minimum(-5_000_000_000).maximum(5_000_000_000);
+    assert_eq!(follow_remedies(&world, &wide).await, 2);
+}
+
+#[tokio::test]
+async fn the_start_waits_for_no_lock_on_the_table() {
+    let world = bank("escrow_locked").await;
+    let lock = RowLock::take(&world, LOCK_ACCOUNTS).await;
+    connect_escrow(world.options(), accounts()).await.unwrap();
+    let unguarded = connect_escrow(world.options(), accounts().maximum(150)).await;
+    let error = unguarded.err().unwrap().to_string();
+    assert!(error.contains("add check"), "{error}");
+    lock.release().await;
+}
+
+#[tokio::test]
+async fn the_constraints_suit_unusual_columns() {
+    let world = World::new("escrow_columns").await;
+    world.run(UNUSUAL_COLUMNS).await;
+    world.run("insert into items values (7, -20, 0, 0)").await;
+    let escrow = Escrow::new("items", "id", "Order").pending("sold", "due");
+    let escrow = escrow.minimum(-30).maximum(-10);
+    assert_eq!(follow_remedies(&world, &escrow).await, 2);
+    let caller = start(&world, false, escrow).await;
+    assert_votes(
+        &caller.votes(0, [debit(7, 10), credit(7, 10)]).await,
+        &[None, None],
+    );
+    assert_eq!(caller.commit_all(0..2).await, [true; 2]);
 }
 
 #[tokio::test]
@@ -169,7 +273,8 @@ async fn bad_input_is_refused_beside_good_input() {
 #[tokio::test]
 async fn numbers_have_to_fit_narrow_columns() {
     let world = World::new("escrow_narrow").await;
-    let table = "create table items (id int primary key, units int not null, sold smallint not null, due int not null); \
+    let table = "create table items (id int primary key, units int not null, sold smallint not null, due int not null, \
+                 check (units - sold >= 0)); \
                  insert into items values (7, 2147483640, 0, 0)";
     world.run(table).await;
     let caller = start(
@@ -299,7 +404,8 @@ async fn escrow_offers_holds() {
 #[tokio::test(flavor = "multi_thread")]
 async fn processes_on_hot_rows_do_not_deadlock_and_one_may_be_killed() {
     const TRANSFERS: usize = 150;
-    let (world, shop) = (bank("escrow_processes").await, Shop::start().await);
+    let world = bank_with("escrow_processes", &["cents - pending_debits >= -1000"]).await;
+    let shop = Shop::start().await;
     let mut processes = Vec::new();
     for port in [1, 2] {
         let participant = shop.without_folder("escrow", port);

@@ -10,7 +10,8 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, params};
 use unanimo_core::Reason;
 use unanimo_participant::database::reservations::escrow::{
-    Amounts, BalanceRows, Balances, Column, ColumnType, Escrow, EscrowError, EscrowTable, LedgerRow,
+    Amounts, BalanceRows, Balances, Column, ColumnType, Constraint, Escrow, EscrowError, EscrowTable,
+    LedgerRow,
 };
 use unanimo_sql::mariadb::target::Target;
 
@@ -47,9 +48,25 @@ pub(crate) async fn check_tables(target: &Target, escrow: Escrow) -> Result<Escr
         Some((ledger, _)) => read_columns(&mut connection, ledger).await?,
         None => Vec::new(),
     };
+    let table = EscrowTable::new(escrow, &columns, &ledger)?;
+    let constraints = read_constraints(&mut connection, &table.escrow.table).await?;
     // Ignores a failed disconnect, because this connection is not used again.
     let _ = with_timeout(connection.disconnect()).await;
-    EscrowTable::new(escrow, &columns, &ledger)
+    table.check_constraints(&constraints, identifier)?;
+    Ok(table)
+}
+
+/// The table's check constraints, from its definition, because the two servers' catalogues
+/// differ. MySQL's `NOT ENFORCED` stays in the text, which then matches no bound.
+async fn read_constraints(connection: &mut Conn, table: &str) -> Result<Vec<Constraint>, EscrowError> {
+    let show = connection.query_first(format!("show create table {}", table_name(table)));
+    let row: Option<(String, String)> = with_timeout(show).await?.map_err(unavailable)?;
+    let (_, definition) = row.unwrap_or_default();
+    let read = |line: &str| {
+        let (_, condition) = line.strip_prefix("  CONSTRAINT ")?.split_once(" CHECK ")?;
+        Some(Constraint::Condition(condition.trim_end_matches(',').to_owned()))
+    };
+    Ok(definition.lines().filter_map(read).collect())
 }
 
 async fn read_columns(connection: &mut Conn, table: &str) -> Result<Vec<Column>, EscrowError> {

@@ -6,7 +6,9 @@ use unanimo_mariadb::{BatchReservation, BoxError, Escrow, EscrowError, MariaDb, 
 pub(crate) use unanimo_mariadb::{Reservations as Manager, Sql as Connection};
 use unanimo_participant::{Bytes, ParticipantOptions};
 
-use crate::support::{Script, Scripts, TIMEOUT, World, connect_with_retry, open_xa, with_patient_logins};
+use crate::support::{
+    Script, Scripts, TIMEOUT, World, by_flavor, connect_with_retry, open_xa, with_patient_logins,
+};
 pub(crate) use crate::support::{is_check_violation, numbers};
 
 pub(crate) type Holds = unanimo_mariadb::Holds<Scripts>;
@@ -43,6 +45,23 @@ pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
 ) -> Manager<R> {
     let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
     server.batch_reservation(service)
+}
+
+/// Takes the strongest lock on `accounts` that a prepared transaction can hold.
+pub(crate) const LOCK_ACCOUNTS: &str = "update accounts set cents = cents + 1";
+
+/// A table for escrow, whose balance needs quotes, and whose pending amounts have another type.
+pub(crate) const UNUSUAL_COLUMNS: &str = "create table items (id int primary key, `Order` int not null, \
+     sold int unsigned not null, due int unsigned not null)";
+
+/// The clause for a check constraint that the server does not enforce, if it has one.
+pub(crate) async fn not_enforced(_: &World) -> Option<&'static str> {
+    by_flavor(None, Some("not enforced"))
+}
+
+/// Runs a statement as other code of the service, and returns whether it succeeds.
+pub(crate) async fn is_accepted(world: &World, statement: &str) -> bool {
+    world.connect().await.query_drop(statement).await.is_ok()
 }
 
 pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<Manager<Escrow>, EscrowError> {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use tokio_postgres::SimpleQueryRow;
 use unanimo_participant::ResourceError;
 use unanimo_participant::database::reservations::escrow::{
-    Amounts, BalanceRows, Balances, Column, ColumnType, Escrow, EscrowError, EscrowTable, LedgerRow,
+    Amounts, BalanceRows, Balances, Column, ColumnType, Constraint, Escrow, EscrowError, EscrowTable,
+    LedgerRow,
 };
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::driver::Driver;
@@ -26,7 +27,27 @@ pub(crate) async fn check_tables(server: &Server, escrow: Escrow) -> Result<Escr
         Some((ledger, _)) => read_columns(server, ledger).await?,
         None => Vec::new(),
     };
-    EscrowTable::new(escrow, &columns, &ledger)
+    let table = EscrowTable::new(escrow, &columns, &ledger)?;
+    table.check_constraints(&read_constraints(server, &table.escrow.table).await?, identifier)?;
+    Ok(table)
+}
+
+/// The table's check constraints. One that is `NOT VALID` still binds every later change. Any other clause,
+/// such as `NOT ENFORCED`, stays in the text, which then matches no bound.
+async fn read_constraints(server: &Server, table: &str) -> Result<Vec<Constraint>, ResourceError> {
+    let query = format!(
+        "select case when not exists (select from pg_locks where relation = conrelid and mode = 'AccessExclusiveLock' \
+         and database = (select oid from pg_database where datname = current_database())) \
+         then pg_get_constraintdef(pg_constraint.oid) end, \
+         (select string_agg(attname, ',') from pg_attribute where attrelid = conrelid and attnum = any(conkey)) \
+         from pg_constraint where conrelid = to_regclass({}) and contype = 'c'",
+        literal(&table_name(table))
+    );
+    let read = |row: &SimpleQueryRow| match column(Some(row), 0).strip_prefix("CHECK ") {
+        Some(text) => Constraint::Condition(text.trim_end_matches(" NOT VALID").replace(" OR ", " or ")),
+        None => Constraint::Columns(column(Some(row), 1).split(',').map(str::to_owned).collect()),
+    };
+    Ok(server.rows(&query).await?.iter().map(read).collect())
 }
 
 async fn read_columns(server: &Server, table: &str) -> Result<Vec<Column>, ResourceError> {

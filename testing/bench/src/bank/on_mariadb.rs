@@ -27,7 +27,8 @@ const SCHEMA: &str = "
 const ESCROW_ACCOUNTS: &str = "
     create table if not exists accounts (
         account int unsigned primary key, balance bigint not null check (balance >= 0),
-        pending_debits bigint not null default 0, pending_credits bigint not null default 0)";
+        pending_debits bigint not null default 0, pending_credits bigint not null default 0,
+        check (balance - pending_debits >= 0))";
 /// These servers cannot update and insert in one statement, except through a trigger. It is on a table of its
 /// own, because a reservation inserts into `changes` and updates the account in separate steps.
 const TRIGGER: &str = "

@@ -26,7 +26,8 @@ const SCHEMA: &str = "
 const ESCROW_ACCOUNTS: &str = "
     create table if not exists accounts (
         account int primary key, balance bigint not null check (balance >= 0),
-        pending_debits bigint not null default 0, pending_credits bigint not null default 0)";
+        pending_debits bigint not null default 0, pending_credits bigint not null default 0,
+        check (balance - pending_debits >= 0))";
 const UPDATE: &str = "update accounts set balance = balance + $2 where account = $1 and balance + $2 >= 0";
 const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
 /// Inserts no row if the account does not exist.

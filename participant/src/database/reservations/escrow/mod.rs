@@ -5,10 +5,11 @@
 //! `confirm` cannot be refused, and decisions may be applied in any order.
 //!
 //! A batch locks its rows in the order of their keys, votes in memory, and then updates each row once.
-//! `table` checks the service's table at the start, `booking` has the arithmetic, and an adapter supplies
-//! the two statements through [`BalanceRows`].
+//! `table` and `constraint` check the service's table at the start, `booking` has the arithmetic, and an
+//! adapter supplies the two statements through [`BalanceRows`].
 
 mod booking;
+mod constraint;
 mod table;
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use thiserror::Error;
 
 use crate::ResourceError;
 pub use booking::{Amounts, BalanceRows, Balances, LedgerRow};
+pub use constraint::Constraint;
 pub use table::{Column, ColumnType, EscrowTable};
 
 /// A balance or a stock with bounds, in a table of the service.
@@ -42,7 +44,8 @@ pub struct Escrow {
 impl Escrow {
     /// Keeps the integer column `balance` of `table` at zero or above. `key` is a column with a unique index,
     /// of an integer, text or UUID type. The table also needs the integer columns `pending_debits` and
-    /// `pending_credits`, which start at zero.
+    /// `pending_credits`, which start at zero, and a constraint for each bound, such as
+    /// `check (balance - pending_debits >= 0)`.
     pub fn new(table: &str, key: &str, balance: &str) -> Self {
         Self {
             table: table.to_owned(),
@@ -107,7 +110,7 @@ pub enum EscrowRefusal {
 /// Escrow cannot start.
 #[derive(Debug, Error)]
 pub enum EscrowError {
-    /// A table, a column or a bound is unsuitable. The text has the remedy.
+    /// A table, a column, a constraint or a bound is unsuitable. The text has the remedy.
     #[error("cannot use escrow: {0}")]
     Unsuitable(String),
     /// The database cannot describe the table.

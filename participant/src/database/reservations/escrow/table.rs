@@ -52,6 +52,8 @@ pub struct EscrowTable {
     pub(super) range: (i64, i64),
     /// The highest value of the columns for pending amounts.
     pub(super) max_pending: i64,
+    /// Whether the columns for the pending debits and credits are unsigned.
+    pub(super) is_pending_unsigned: [bool; 2],
     /// The highest amount that the ledger can store, with either sign.
     pub(super) max_amount: i64,
 }
@@ -139,12 +141,17 @@ impl EscrowTable {
             ));
         };
         let [balance, debits, credits] = &escrow.amounts;
+        let (range, pending) = (
+            table.range(balance)?,
+            [table.range(debits)?, table.range(credits)?],
+        );
         let mut checked = Self {
             key_type: key.type_,
             key_index,
             transaction_type: None,
-            range: table.range(balance)?,
-            max_pending: table.range(debits)?.1.min(table.range(credits)?.1),
+            range,
+            max_pending: pending[0].1.min(pending[1].1),
+            is_pending_unsigned: pending.map(|(lowest, _)| lowest == 0),
             max_amount: i64::MAX,
             escrow: escrow.clone(),
         };

@@ -66,6 +66,26 @@ pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
         .batch_reservation(service)
 }
 
+/// Takes the strongest lock on `accounts` that a prepared transaction can hold.
+pub(crate) const LOCK_ACCOUNTS: &str = "lock table accounts";
+
+/// A table for escrow, whose balance needs quotes, and whose pending amounts have another type.
+pub(crate) const UNUSUAL_COLUMNS: &str = "create domain amount as bigint; create table items \
+     (id int primary key, \"Order\" int not null, sold amount not null, due smallint not null)";
+
+/// The clause for a check constraint that the server does not enforce, if it has one.
+pub(crate) async fn not_enforced(world: &World) -> Option<&'static str> {
+    let version = world
+        .number("select current_setting('server_version_num')::bigint")
+        .await;
+    (version >= 180_000).then_some("not enforced")
+}
+
+/// Runs a statement as other code of the service, and returns whether it succeeds.
+pub(crate) async fn is_accepted(world: &World, statement: &str) -> bool {
+    connect(&world.url).await.batch_execute(statement).await.is_ok()
+}
+
 pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<Manager<Escrow>, EscrowError> {
     Postgres::connect_with(options)
         .await
