@@ -11,14 +11,16 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 use unanimo::Cluster;
 use unanimo_coordinator::{
-    LogFormat, LogOutput, SiblingProgram, VERSION_AND_COMMIT, export_metrics, log_to, runtime,
-    server_signals, watch_exporter,
+    LogFormat, LogOutput, SiblingProgram, VERSION_AND_COMMIT, export_metrics, log_to, parse_arguments,
+    runtime, server_signals, watch_exporter,
 };
 use unanimo_core::error_chain;
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_participant::database::tickets::{Agent, DecisionNotices, Sweep, TicketStore};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
 use unanimo_postgres::{BoxError, Postgres, PostgresOptions};
+use unanimo_sql::Dialect;
+use unanimo_sql::spelling::recognize;
 
 /// Promises, commits and recovers the transactions that services in any language prepare in one database. Several
 /// agents may serve a database, and need no folder. UNANIMO_CLUSTER, UNANIMO_COORDINATORS, UNANIMO_CERTIFICATES and
@@ -58,7 +60,7 @@ struct Surroundings {
 
 fn main() -> ExitCode {
     let log = LogOutput::open();
-    let arguments = Arguments::parse();
+    let arguments = parse_arguments();
     log_to(log.lines(), LogFormat::Text, "warn");
     match runtime()
         .map_err(BoxError::from)
@@ -111,7 +113,7 @@ async fn relay(arguments: &Arguments) -> Result<(), BoxError> {
 async fn connect_and_serve(arguments: &Arguments) -> Result<(), BoxError> {
     let surroundings = Surroundings::new(arguments).await?;
     let (url, options) = (arguments.database.trim(), &surroundings.options);
-    if url.starts_with("mysql://") || url.starts_with("mariadb://") {
+    if recognize(url)?.0 == Dialect::MariaDb {
         let mut options = MariaDbOptions::new(url, options);
         options.password_file.clone_from(&arguments.password_file);
         surroundings

@@ -31,6 +31,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use crate::rig::{Database, Rig};
 use crate::runner::{Case, Subject};
@@ -63,7 +64,7 @@ struct Arguments {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = Arguments::try_parse().unwrap_or_else(|error| without_secrets(error).exit());
     let command = arguments.command.clone();
     let failures = if arguments.participant {
         conform(&arguments, participant::CASES, async |folder| {
@@ -85,6 +86,21 @@ async fn main() -> ExitCode {
             ExitCode::from(2)
         }
     }
+}
+
+/// Hides an unexpected argument unless it is the name of an option, because it may be a URL with a password.
+fn without_secrets(mut error: clap::Error) -> clap::Error {
+    let is_option = |given: &ContextValue| {
+        let given = given.to_string();
+        given.starts_with('-') && given.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    };
+    if error.kind() == ErrorKind::UnknownArgument
+        && !error.get(ContextKind::InvalidArg).is_some_and(is_option)
+    {
+        error.insert(ContextKind::InvalidArg, ContextValue::String("…".to_owned()));
+        error.remove(ContextKind::Suggested);
+    }
+    error
 }
 
 /// Lists or runs the selected cases, and returns the number of those that have failed.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use futures::future::select_all;
 use tokio::process::{Child, Command};
 use unanimo_coordinator::{ANY_NODE, DevNode, LocalPage, SiblingProgram, until_terminated};
-use unanimo_core::Address;
+use unanimo_core::{Address, ParticipantId, check_setting};
 use unanimo_transport::TcpConnector;
 
 use crate::print;
@@ -23,8 +23,7 @@ pub(crate) async fn run(
     data: Option<PathBuf>,
     databases: &[String],
 ) -> Result<(), Box<dyn Error>> {
-    let data = data.or_else(default_folder);
-    let data = data.ok_or("this user has no home folder: name a data folder with --data")?;
+    let data = data.map_or_else(default_folder, Ok)?;
     let terminated = until_terminated()?;
     let node = DevNode::start(Some(listen), &data).await?;
     let page = LocalPage::bind(TcpConnector::shared(), vec![node.address().to_string()], 0).await?;
@@ -56,8 +55,10 @@ pub(crate) async fn run(
 
 /// Starts the agent for `NAME=URL`. It ends when the result is dropped.
 fn start_agent(database: &str, node: impl ToString) -> Result<Child, Box<dyn Error>> {
-    let named = database.split_once('=').filter(|(name, _)| !name.contains(':'));
-    let (name, url) = named.ok_or("--database needs NAME=URL, such as stock=postgres://localhost/stock")?;
+    let named = database
+        .split_once('=')
+        .filter(|(name, _)| name.parse::<ParticipantId>().is_ok());
+    let (name, url) = named.ok_or("--database needs NAME=URL, with a name of a-z, 0-9, '-', '_' and '.', such as stock=postgres://localhost/stock")?;
     let mut command = Command::from(SiblingProgram::AGENT.command());
     command
         .args(["--participant", name])
@@ -73,11 +74,15 @@ fn start_agent(database: &str, node: impl ToString) -> Result<Child, Box<dyn Err
 
 /// A folder that does not depend on the working directory. A service's database belongs to its cluster, and
 /// would refuse the new one that a start in another directory would make.
-fn default_folder() -> Option<PathBuf> {
-    let named = env::var_os("XDG_DATA_HOME").map(PathBuf::from);
+fn default_folder() -> Result<PathBuf, String> {
+    let named = env::var_os("XDG_DATA_HOME").unwrap_or_default();
+    check_setting(&named.to_string_lossy())
+        .map_err(|error| format!("the environment variable XDG_DATA_HOME: {error}"))?;
     let in_home = env::home_dir().map(|home| home.join(".local/share"));
-    let base = named.into_iter().chain(in_home).find(|base| base.is_absolute());
-    Some(base?.join("unanimo/dev"))
+    let mut bases = [PathBuf::from(named)].into_iter().chain(in_home);
+    let base = bases.find(|base| base.is_absolute());
+    let base = base.ok_or("this user has no home folder: name a data folder with --data")?;
+    Ok(base.join("unanimo/dev"))
 }
 
 fn instructions(node: &DevNode, page: &str) -> String {

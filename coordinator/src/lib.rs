@@ -77,7 +77,8 @@ pub use cluster::{BootstrapError, PeerError};
 pub use commands::{
     ANY_NODE, BackupError, CertCommand, CertError, ClusterCondition, ClusterOperator, ClusterStatus,
     ConfigCommand, DelegatedCommand, DelegationError, Explanation, Operator, OperatorError, RecoveryCommand,
-    SiblingProgram, TransactionList, TransactionQuery, duration, follow_revocations,
+    SiblingProgram, TransactionList, TransactionQuery, duration, expanded_path, follow_revocations,
+    parse_arguments,
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use ids::{IdSource, RandomIds};

@@ -11,13 +11,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser as _;
 use unanimo_coordinator::{
     BootstrapError, COMMIT, ClusterOperator, Config, DelegatedCommand, LOG_FILTER, LocalPage, LogFormat,
     LogLines, LogOutput, Operator, RunError, SpanExport, TransactionQuery, VERSION, follow_revocations,
-    log_to, run_from, runtime, server_signals, until_terminated,
+    log_to, parse_arguments, run_from, runtime, server_signals, until_terminated,
 };
-use unanimo_core::{error_chain, printable};
+use unanimo_core::{Address, error_chain, printable};
 use unanimo_transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
 
 use command_line::{Arguments, Cert, Command, TransactionsArguments, Upgrade};
@@ -106,6 +105,10 @@ impl Identity {
 
     /// A connector for calls to the cluster of these nodes.
     async fn connector(&self, nodes: &[String]) -> Result<Arc<dyn Connector>, Box<dyn std::error::Error>> {
+        // Later errors quote the nodes as they are given.
+        for node in nodes {
+            node.parse::<Address>()?;
+        }
         let Some(folder) = &self.certificates else {
             return match self.roles {
                 None => Ok(Arc::new(TcpConnector::allow_plain_text(self.allow_plain_text))),
@@ -130,7 +133,7 @@ fn main() -> ExitCode {
         roles,
         allow_plain_text,
         command,
-    } = Arguments::parse();
+    } = parse_arguments();
     let identity = Identity {
         certificates,
         roles,

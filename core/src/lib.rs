@@ -129,7 +129,10 @@ pub use reason::{Cause, Reason};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
 pub use text::address::{Address, AddressError};
 pub use text::error_chain::{causes, error_chain, panic_text, with_causes};
-pub use text::files::{UnexpandedPath, check_expanded, normalize_pem, trim_secret};
+pub use text::files::{
+    UnexpandedPath, UnfitSetting, check_expanded, check_setting, is_pem, normalize_pem, trim_secret,
+};
+pub use text::secrets::{URL_ESCAPES, has_late_at_sign, may_have_secret, unless_secret};
 pub use text::untrusted::{abbreviate, in_one_line, is_interpreted, printable};
 pub use transaction::{Transaction, TransactionEffect, TransactionInput, TransactionPhase};
 pub use values::hash::RequestHash;

@@ -41,7 +41,10 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 29] = [
         "messages-command",
         "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs",
     ),
-    ("agent", "coordinator core mariadb participant postgres unanimo"),
+    (
+        "agent",
+        "coordinator core mariadb participant postgres sql unanimo",
+    ),
     // An independent judge of the others.
     ("conform", "proto"),
     ("http", "core messages sql trace"),

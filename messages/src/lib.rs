@@ -127,6 +127,10 @@ pub use raw_message::RawMessage;
 #[cfg(any(feature = "mariadb", feature = "postgres"))]
 pub use relay::{Refusals, RefusedMessage, Relay, RelayError, RelayOptions};
 pub use subscriber::{Delivery, SubscribeError, Subscriber, Unreadable};
+#[doc(hidden)]
+pub use unanimo_sql::redact::secret_file;
+#[doc(hidden)]
+pub use unanimo_sql::spelling::recognize as recognize_database;
 pub use unanimo_sql::{BoxError, Column, Connection, Database, Dialect, Row, Sql, Value};
 #[cfg(feature = "tokio-postgres")]
 pub use unanimo_sql::{CachingClient, StatementCache};

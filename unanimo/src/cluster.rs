@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use unanimo_client::{Client, ClientOptions, Credentials, PlainText, TcpConnector, TlsConnector};
-use unanimo_core::{Address, ClusterId, error_chain};
+use unanimo_core::{Address, ClusterId, check_setting, error_chain, unless_secret};
 
 /// The name and the default address of `unanimo dev`.
 const DEV_NAME: &str = "dev";
@@ -81,7 +81,7 @@ impl Cluster {
             Credentials::open(folder).map_err(ClusterError::of)
         })?;
         let allow_plain_text = variable(environment, "UNANIMO_ALLOW_PLAIN_TEXT", |switch| {
-            let wrong = |_| ClusterError(format!("{switch:?} is neither true nor false"));
+            let wrong = |_| ClusterError(format!("{:?} is neither true nor false", unless_secret(switch)));
             switch.parse().map_err(wrong)
         })?;
         Ok(Self {
@@ -199,6 +199,7 @@ fn variable<T>(
         .to_str()
         .ok_or_else(|| ClusterError("it is not valid UTF-8".to_owned()));
     let named = |error| ClusterError(format!("the environment variable {name}: {error}"));
+    let text = text.and_then(|text| check_setting(text).map(|()| text).map_err(ClusterError::of));
     text.and_then(parse).map(Some).map_err(named)
 }
 

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod inputs;
 mod mariadb;
 mod postgres;
 mod procedures;

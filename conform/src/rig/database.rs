@@ -34,6 +34,10 @@ create procedure if not exists conform_commit(id text) begin
     start transaction read write; insert into conform_rows values (id, 1); commit;
 end";
 
+/// Replaces the errors of the drivers' parsers, which may quote the password.
+const BAD_URL: &str = "write its URL as SCHEME://USER:PASSWORD@HOST:PORT/NAME, without another client's settings; in a password \
+     write %40 for @, %2F for /, %3F for ?, %23 for # and %26 for &";
+
 pub(crate) struct Database {
     url: String,
     connection: Connection,
@@ -44,20 +48,34 @@ enum Connection {
     MySql(Mutex<mysql_async::Conn>),
 }
 
+/// Whether a driver could take a part of the password for another part of a URL, which its errors quote.
+/// `rest` follows the scheme.
+fn is_ambiguous(rest: &str) -> bool {
+    let (credentials, rest) = rest.split_once('@').unwrap_or(("", rest));
+    let (place, settings) = rest.split_once('?').unwrap_or((rest, ""));
+    let mut values = settings.split('&').filter_map(|setting| setting.split_once('='));
+    credentials.contains(['/', '?', '#'])
+        || rest.contains('@')
+        || place.contains('=')
+        || values.any(|(_, value)| value.to_ascii_lowercase().contains("password="))
+}
+
 impl Connection {
     async fn open(url: &str) -> Result<Self> {
         match url.split_once("://") {
+            Some(("postgres" | "postgresql" | "mysql", rest)) if is_ambiguous(rest) => Err(BAD_URL.into()),
             Some(("postgres" | "postgresql", _)) => {
-                let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
+                let config: tokio_postgres::Config = url.parse().map_err(|_| BAD_URL)?;
+                let (client, connection) = config.connect(NoTls).await?;
                 // If the connection ends, the next statement fails.
                 tokio::spawn(connection);
                 Ok(Self::Postgres(client))
             }
             Some(("mysql", _)) => {
-                let options = OptsBuilder::from_opts(Opts::from_url(url)?).prefer_socket(false);
+                let options = OptsBuilder::from_opts(Opts::from_url(url).map_err(|_| BAD_URL)?).prefer_socket(false);
                 Ok(Self::MySql(Mutex::new(mysql_async::Conn::new(options).await?)))
             }
-            _ => Err("its URL begins with neither postgres:// nor mysql://".into()),
+            _ => Err("its URL begins with neither postgres:// nor mysql://: remove any quotes, `jdbc:` or driver's name".into()),
         }
     }
 

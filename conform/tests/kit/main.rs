@@ -155,3 +155,29 @@ fn a_defect_fails_its_case_and_the_run_goes_on() {
         assert_eq!(output.status.code(), Some(1), "{text}");
     }
 }
+
+#[test]
+fn no_part_of_a_misspelled_url_is_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    // A reserved port without a server.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    for (arguments, remedy) in [
+        ("postgres://ann:hidden@HOST/shop", "unexpected argument"),
+        ("--database postgres://ann:a@hidden@HOST/shop", "%40"),
+        ("--database postgres://HOST/shop?password=a&hidden=b", "%40"),
+        ("--database postgres://HOST/shop&password=hidden", "%40"),
+        ("--database mysql://ann:a@hidden/b@HOST/shop", "%2F"),
+        ("--database mysql://HOST/shop?require_ssl=hidden", "%2F"),
+        ("--database 'mysql://ann:hidden@HOST/shop'", "quotes"),
+    ] {
+        let arguments = arguments.replace("HOST", &reserved.local_addr().unwrap().to_string());
+        let words: Vec<_> = arguments.split(' ').chain(["--", "true"]).collect();
+        let output = kit(&words).env("TMPDIR", folder.path()).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            error.contains(remedy) && !error.contains("hidden"),
+            "{arguments}: {error}"
+        );
+    }
+}

@@ -1,11 +1,14 @@
-//! Parsers for the arguments of commands: durations such as `200ms`, `5s` or `1m`, and paths.
+//! Parsers for the arguments of commands: whole command lines, durations such as `200ms`, `5s` or `1m`, and
+//! paths.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Parser;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use unanimo_core::check_expanded;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use unanimo_core::{check_expanded, may_have_secret, unless_secret};
 
 /// Each unit and its length in milliseconds.
 const UNITS: [(&str, u64); 5] = [
@@ -15,6 +18,50 @@ const UNITS: [(&str, u64); 5] = [
     ("s", 1000),
     ("ms", 1),
 ];
+
+/// Parses the command line, or exits with an error that shows no secret. clap's own errors quote any argument
+/// that it cannot place, such as a URL without its option, or the rest of a password with a space.
+pub fn parse_arguments<P: Parser>() -> P {
+    P::try_parse().unwrap_or_else(|error| without_secrets(error, &P::command()).exit())
+}
+
+fn without_secrets(error: clap::Error, command: &clap::Command) -> clap::Error {
+    let place = match error.kind() {
+        ErrorKind::UnknownArgument => ContextKind::InvalidArg,
+        ErrorKind::InvalidSubcommand => ContextKind::InvalidSubcommand,
+        _ => ContextKind::InvalidValue,
+    };
+    let Some(ContextValue::String(given)) = error.get(place) else {
+        return error;
+    };
+    let shown = match place {
+        ContextKind::InvalidValue if !may_have_secret(given) => return error,
+        ContextKind::InvalidValue => unless_secret(given).to_owned(),
+        _ => option_name(given),
+    };
+    if shown == *given {
+        return error;
+    }
+    // Leaves out the tips and the error of the value's parser, which repeat the argument.
+    let mut bare = clap::Error::new(error.kind()).with_cmd(command);
+    for (kind, value) in error
+        .context()
+        .filter(|(kind, _)| *kind != ContextKind::Suggested)
+    {
+        bare.insert(kind, value.clone());
+    }
+    bare.insert(place, ContextValue::String(shown));
+    bare
+}
+
+/// The name of the option with which an argument begins, and an ellipsis for all else.
+fn option_name(argument: &str) -> String {
+    let end = match argument.starts_with('-') {
+        true => argument.find(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c)),
+        false => Some(0),
+    };
+    end.map_or_else(|| argument.to_owned(), |end| format!("{}…", &argument[..end]))
+}
 
 /// A parser for the command line: a duration with its unit, within these bounds.
 pub fn duration(
@@ -55,7 +102,7 @@ fn in_units(duration: Duration) -> String {
 
 /// Parses a path that a command creates. A shell does not expand `--folder=~/certificates`, nor a path in
 /// quotes.
-pub(super) fn expanded_path() -> impl TypedValueParser<Value = PathBuf> {
+pub fn expanded_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| check_expanded(&path).map(|()| path))
 }
 

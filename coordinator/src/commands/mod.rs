@@ -16,7 +16,7 @@ mod participant_state;
 mod recovery;
 mod text;
 
-pub use arguments::duration;
+pub use arguments::{duration, expanded_path, parse_arguments};
 pub use cert::{CertCommand, CertError};
 pub use cluster::{
     ClusterCondition, ClusterOperator, ClusterStatus, Explanation, TransactionList, TransactionQuery,

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use unanimo_core::{Address, ClusterId, check_expanded};
+use unanimo_core::{Address, ClusterId, check_expanded, check_setting};
 use unanimo_transport::PlainTextRefused;
 use unanimo_transport::certificate::RoleTable;
 
@@ -98,7 +98,10 @@ impl Draft {
             findings.add("data", "name the folder for the data of this node");
         }
         let data = data.filter(|data| findings.check("data", check_expanded(data)).is_some());
-        let is_expanded = |folder: &PathBuf| findings.check("certificates", check_expanded(folder)).is_some();
+        let is_expanded = |folder: &PathBuf| {
+            let is_path = findings.check("certificates", check_setting(&folder.to_string_lossy()));
+            is_path.is_some() && findings.check("certificates", check_expanded(folder)).is_some()
+        };
         let tls = match file.certificates.as_ref().is_none_or(is_expanded) {
             true => findings.check("tls", TlsConfig::new(file.certificates, file.tls)),
             false => None,

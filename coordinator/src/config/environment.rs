@@ -7,6 +7,8 @@
 use std::ffi::OsString;
 use std::net::SocketAddr;
 
+use unanimo_core::{check_setting, unless_secret};
+
 use super::file::{File, Peer};
 use super::findings::Findings;
 
@@ -23,8 +25,12 @@ const VARIABLES: [Variable; 8] = [
         key: "node",
         set: |file, value| {
             let node = value.parse::<u64>();
-            file.node =
-                Some(node.map_err(|_| format!("{value:?} is not a number; use the id of this node"))?);
+            file.node = Some(node.map_err(|_| {
+                format!(
+                    "{:?} is not a number; use the id of this node",
+                    unless_secret(value)
+                )
+            })?);
             Ok(())
         },
     },
@@ -41,7 +47,12 @@ const VARIABLES: [Variable; 8] = [
         key: "metrics_address",
         set: |file, value| {
             let address = value.parse::<SocketAddr>();
-            let wrong = |_| format!("{value:?} is not an IP address with a port, such as 0.0.0.0:9101");
+            let wrong = |_| {
+                format!(
+                    "{:?} is not an IP address with a port, such as 0.0.0.0:9101",
+                    unless_secret(value)
+                )
+            };
             file.metrics_address = Some(address.map_err(wrong)?);
             Ok(())
         },
@@ -113,7 +124,13 @@ pub(super) fn override_file(
         };
         findings.sources_mut().override_with(key, name);
         let value = value.to_str().ok_or_else(|| "it is not valid UTF-8".to_owned());
-        let set = value.and_then(|value| set(file, value));
+        let set = value.and_then(|value| {
+            // The check of the data folder has a longer remedy, for a node that has run on the wrong one.
+            if key != "data" {
+                check_setting(value).map_err(|error| error.to_string())?;
+            }
+            set(file, value)
+        });
         findings.check(key, set);
     }
 }
@@ -121,7 +138,7 @@ pub(super) fn override_file(
 fn switch(value: &str) -> Result<bool, String> {
     value
         .parse()
-        .map_err(|_| format!("{value:?} is neither true nor false"))
+        .map_err(|_| format!("{:?} is neither true nor false", unless_secret(value)))
 }
 
 /// Reads `1=node-1:7101,2=node-2:7101`.
@@ -135,6 +152,7 @@ fn peers(value: &str) -> Result<Vec<Peer>, String> {
     };
     let read = |text| {
         peer(text).ok_or_else(|| {
+            let text = unless_secret(text);
             format!(
                 "{text:?} is not ID=HOST:PORT; use a list such as 1=node-1:7101,2=node-2:7101,3=node-3:7101"
             )

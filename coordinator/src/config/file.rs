@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+use unanimo_core::may_have_secret;
 
 use super::findings::Findings;
 use super::sections::roles::RoleEntry;
@@ -65,7 +66,7 @@ impl File {
             };
             let at = error.span();
             match at.as_ref().and_then(|at| remove(table.get_mut(), at)) {
-                Some(key) => findings.add(&key, replace_type_names(error.message())),
+                Some(key) => findings.add(&key, replace_type_names(&without_secret(error.message()))),
                 None => {
                     findings.add_unreadable(source_of(at), error.message());
                     return (Self::default(), findings);
@@ -111,6 +112,14 @@ fn remove_within(value: &mut Spanned<DeValue<'_>>, at: &Range<usize>) -> Option<
         _ => None,
     };
     within.or_else(|| is_here.then(String::new))
+}
+
+/// Drops the value that a message of serde quotes, if it may have a secret.
+fn without_secret(message: &str) -> String {
+    match message.rsplit_once(", expected ") {
+        Some((found, expected)) if may_have_secret(found) => format!("invalid value, expected {expected}"),
+        Some(_) | None => message.to_owned(),
+    }
 }
 
 /// Replaces Rust type names in an error message with words that operators understand.

@@ -49,7 +49,10 @@ impl SpanExport {
         let exporter = match opentelemetry_otlp::SpanExporter::builder().with_tonic().build() {
             Ok(exporter) => reporting::ReportingExporter::new(exporter),
             Err(error) => {
-                tracing::warn!(%error, "no spans are exported: set the collector address to http://HOST:4317");
+                // The error may quote the address, with its credentials.
+                let error = error.to_string();
+                let error = unanimo_core::unless_secret(&error);
+                tracing::warn!(%error, "no spans are exported: set the collector address to http://HOST:4317, without quotes");
                 return Self::default();
             }
         };

@@ -184,16 +184,16 @@ fn a_path_that_only_a_shell_understands_is_refused_before_anything_is_written() 
             .unwrap();
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(!output.status.success(), "{arguments:?}");
-        assert!(
-            error.contains(&format!("{place}: only a shell expands")),
-            "{error}"
-        );
+        assert!(error.contains(&format!("{place}: only a shell ")), "{error}");
         assert_eq!(fs::read_dir(work.path()).unwrap().count(), 0, "{arguments:?}");
     };
     for (keys, data, place) in [
         ("data = '~/unanimo'", "", "key data"),
         ("data = '$HOME/unanimo'", "", "key data"),
         ("", "data-${NODE}", "UNANIMO_DATA"),
+        ("", "\"/unanimo\"", "UNANIMO_DATA"),
+        ("", "'/unanimo'", "UNANIMO_DATA"),
+        ("data = 'data/\"node\"'", "", "key data"),
         ("data = 'data'\ncertificates = '~/node-1'", "", "key certificates"),
     ] {
         let text = format!(
@@ -209,4 +209,67 @@ fn a_path_that_only_a_shell_understands_is_refused_before_anything_is_written() 
         "<FOLDER>'",
     );
     refuses(&["backup", "~/backups", "--node", &address], "", "FILE>'");
+    refuses(&["backup", "\"backups\"", "--node", &address], "", "FILE>'");
+    refuses(
+        &["dev", "--listen", &address, "--data", "'data'"],
+        "",
+        "data folder",
+    );
+}
+
+#[test]
+fn an_error_shows_no_secret_and_names_a_variable_in_quotes() {
+    let folder = TempDir::new().unwrap();
+    let address = format!("127.0.0.1:{}", free_port());
+    let url = format!("http://ann:hidden@{address}");
+    let mut text = ["cluster", "node", "listen", "tls"]
+        .map(|key| format!("{key} = '{url}'\n"))
+        .concat();
+    text.push_str("certificates = '-----BEGIN PRIVATE KEY----- hidden'");
+    fs::write(folder.path().join("node.toml"), text).unwrap();
+    let dev = format!("dev --listen {address}");
+    let mut wrong = Vec::new();
+    for (arguments, variable, remedy) in [
+        ("config check node.toml", None, "expected a whole number"),
+        ("config show", Some(("UNANIMO_NODE", &*url)), "UNANIMO_NODE"),
+        ("config show", Some(("UNANIMO_PEERS", &url)), "UNANIMO_PEERS"),
+        (
+            "config show",
+            Some(("UNANIMO_NODE", "'1'")),
+            "UNANIMO_NODE: remove the quotes",
+        ),
+        (
+            "config show",
+            Some(("UNANIMO_CERTIFICATES", "\"/a\"")),
+            "remove the quotes",
+        ),
+        (
+            &dev,
+            Some(("XDG_DATA_HOME", "\"/a\"")),
+            "XDG_DATA_HOME: remove the quotes",
+        ),
+        (&format!("{dev} {url}"), None, "unexpected argument"),
+        (
+            &format!("{dev} --database hidden@localhost/shop?a=b"),
+            None,
+            "NAME=URL",
+        ),
+        (&format!("status {url}"), None, "host:port"),
+        (&format!("why {url}"), None, "invalid value"),
+        (&url, None, "unrecognized subcommand"),
+    ] {
+        let mut command = Command::new("timeout");
+        command
+            .args(["60", env!("CARGO_BIN_EXE_unanimo")])
+            .args(arguments.split(' '));
+        command
+            .current_dir(&folder)
+            .env("HOME", folder.path())
+            .env_remove("XDG_DATA_HOME");
+        let error = String::from_utf8(command.envs(variable).output().unwrap().stderr).unwrap();
+        if error.contains("hidden") || !error.contains(remedy) {
+            wrong.push((arguments.to_owned(), error));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

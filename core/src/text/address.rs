@@ -6,6 +6,8 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+use super::secrets::{may_have_secret, unless_secret};
+
 /// Maximum length of a DNS name.
 const MAX_HOST_BYTES: usize = 253;
 /// Maximum length of the address that an error quotes.
@@ -49,6 +51,8 @@ enum Problem {
     Https,
     #[error("{0}:// is not a supported scheme")]
     Scheme(String),
+    #[error("an address has no user, password or settings")]
+    Credentials,
 }
 
 impl Address {
@@ -117,7 +121,13 @@ impl fmt::Display for Address {
 
 impl AddressError {
     fn new(text: &str, problem: Problem) -> Self {
-        let address = text.chars().take(SHOWN_CHARACTERS).collect();
+        // The other problems quote a part of the text.
+        let problem = if may_have_secret(text) {
+            Problem::Credentials
+        } else {
+            problem
+        };
+        let address = unless_secret(text).chars().take(SHOWN_CHARACTERS).collect();
         Self { address, problem }
     }
 
@@ -237,7 +247,6 @@ mod tests {
             ("[stock]:7200", "is not a valid host"),
             ("[::1:7200", "is not a valid host"),
             ("st ock:7200", "\"st ock\" is not a valid host"),
-            ("shop@stock:7200", "is not a valid host"),
             ("https://stock:7200", "not https"),
             ("dns:///stock:7200", "dns:// is not a supported scheme"),
         ];
@@ -251,6 +260,11 @@ mod tests {
             );
             assert!(error.contains("use host:port"), "{error}");
         }
+        let with_user = "shop@stock:7200".parse::<Address>().unwrap_err();
+        assert!(
+            !format!("{with_user} {with_user:?}").contains("shop"),
+            "{with_user}"
+        );
         let long = "x".repeat(100_000).parse::<Address>().unwrap_err().to_string();
         assert!(long.len() < 600, "{}", long.len());
     }

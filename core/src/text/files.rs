@@ -2,24 +2,73 @@
 //!
 //! No shell expands a path in a file, a variable or an option. A program would take `~/unanimo` for a folder
 //! named `~` in its working directory. Started from elsewhere, it would find no data there, and begin as if
-//! it were new. So such paths are refused. What editors add to a file, such as a byte order mark, is removed.
+//! it were new. So such paths are refused, and so are values that keep their quotes, as
+//! `docker run --env-file` leaves them. What editors add to a file, such as a byte order mark, is removed.
 
 use std::path::Path;
 
 use thiserror::Error;
 
+use super::secrets::unless_secret;
+
+/// The beginning of PEM text: plain, and in base64, as in a Kubernetes secret.
+const PEM_MARKERS: [&str; 2] = ["-----BEGIN", "LS0tLS1CRUdJT"];
+
 /// A path that only a shell understands.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
-    "only a shell expands the `{sign}` in {path}: write out the absolute path. If an earlier run has made a folder with `{sign}` in its \
-     name, move that folder to the new path first"
+    "only a shell {}: write out the absolute path. If an earlier run has made a folder with `{sign}` in its \
+     name, move that folder to the new path first",
+    self.shell_step()
 )]
 pub struct UnexpandedPath {
     path: String,
     sign: char,
 }
 
-/// Refuses a path that begins with `~`, or contains a variable or a command substitution.
+impl UnexpandedPath {
+    fn shell_step(&self) -> String {
+        let Self { path, sign } = self;
+        match sign {
+            '"' | '\'' => format!("removes the quotes in {path}"),
+            _ => format!("expands the `{sign}` in {path}"),
+        }
+    }
+}
+
+/// A value that cannot be meant as it stands. The message does not quote it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum UnfitSetting {
+    /// The value begins with a quote.
+    #[error("remove the quotes around the value; only a shell does so, and `docker run --env-file` does not")]
+    Quoted,
+    /// The value is the content of a certificate's or a key's file.
+    #[error("the value is PEM text: put it into a file, and give the path")]
+    Pem,
+}
+
+/// Refuses the value of a variable or an option that is in quotes, or is PEM text, which the error for a
+/// missing file would show.
+///
+/// # Errors
+///
+/// [`UnfitSetting`], which names the remedy.
+pub fn check_setting(value: &str) -> Result<(), UnfitSetting> {
+    if is_pem(value) {
+        Err(UnfitSetting::Pem)
+    } else if value.trim_start().starts_with(['"', '\'']) {
+        Err(UnfitSetting::Quoted)
+    } else {
+        Ok(())
+    }
+}
+
+/// Whether the text has a certificate or a key.
+pub fn is_pem(text: &str) -> bool {
+    PEM_MARKERS.iter().any(|marker| text.contains(marker))
+}
+
+/// Refuses a path that begins with `~`, or contains quotes, a variable or a command substitution.
 ///
 /// # Errors
 ///
@@ -34,10 +83,14 @@ pub fn check_expanded(path: &Path) -> Result<(), UnexpandedPath> {
         '$'
     } else if path.contains('`') {
         '`'
+    } else if path.contains('"') {
+        '"'
+    } else if path.split('/').any(|name| name.trim_start().starts_with('\'')) {
+        '\''
     } else {
         return Ok(());
     };
-    let path = path.into_owned();
+    let path = unless_secret(&path).to_owned();
     Err(UnexpandedPath { path, sign })
 }
 
@@ -72,10 +125,24 @@ mod tests {
             "/a/$(POD)",
             "/a-$_b",
             "`pwd`/a",
+            "\"/a\"",
+            "'/a'",
+            "/a/node-\"1\"",
+            "/a/'b'",
         ] {
             assert!(!is_accepted(path), "{path}");
         }
-        for path in ["", "a", "/var/lib/a", "./~/a", "/a/~b", "a~", "/mnt/c$/a", "/a$"] {
+        for path in [
+            "",
+            "a",
+            "/var/lib/a",
+            "./~/a",
+            "/a/~b",
+            "a~",
+            "/mnt/c$/a",
+            "/a$",
+            "/ann's/a",
+        ] {
             assert!(is_accepted(path), "{path}");
         }
     }

@@ -4,4 +4,5 @@
 pub(crate) mod address;
 pub(crate) mod error_chain;
 pub(crate) mod files;
+pub(crate) mod secrets;
 pub(crate) mod untrusted;

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::name::Name;
 use crate::Timestamp;
+use crate::text::secrets::unless_secret;
 use crate::text::untrusted::abbreviate;
 
 /// Maximum length of a name in bytes. Short, because every message and decision record contains names.
@@ -122,7 +123,7 @@ impl FromStr for TransactionId {
 
     fn from_str(text: &str) -> Result<Self, IdError> {
         let malformed = || IdError::NotAUuid {
-            text: abbreviate(text, SHOWN_CHARACTERS),
+            text: abbreviate(unless_secret(text), SHOWN_CHARACTERS),
         };
         let text: &[u8; UUID_BYTES] = text.as_bytes().try_into().map_err(|_| malformed())?;
         let (mut bits, mut wrong) = (0, DASHES.iter().any(|dash| text[*dash] != b'-'));
@@ -224,7 +225,7 @@ fn check_name(what: &'static str, name: &str) -> Result<(), IdError> {
     } else {
         Err(IdError::BadName {
             what,
-            name: abbreviate(name, SHOWN_CHARACTERS),
+            name: abbreviate(unless_secret(name), SHOWN_CHARACTERS),
         })
     }
 }

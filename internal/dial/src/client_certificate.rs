@@ -7,13 +7,10 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use thiserror::Error;
-use unanimo_core::normalize_pem;
+use unanimo_core::{is_pem, normalize_pem};
 
 use super::explanation::explain_refusal;
 use super::pem;
-
-/// The beginning of PEM text: plain, and in base64, as in a Kubernetes secret.
-const PEM_MARKERS: [&str; 2] = ["-----BEGIN", "LS0tLS1CRUdJT"];
 
 /// The PEM files of a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,8 +67,7 @@ impl ClientCertificate {
     ) -> Result<Option<Self>, ClientCertificateError> {
         let [certificate, key] = [certificate, key].map(|value| value.filter(|value| !value.is_empty()));
         // Rejects PEM text here, because the error for a missing file would quote the key in a log.
-        let is_pem = |value: &&str| PEM_MARKERS.iter().any(|marker| value.contains(marker));
-        if certificate.iter().chain(&key).any(is_pem) {
+        if certificate.iter().chain(&key).any(|value| is_pem(value)) {
             return Err(ClientCertificateError::NotAPath);
         }
         match (certificate, key) {

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use unanimo_core::check_setting;
 use unanimo_messages::{BoxError, Message, PublishError, Publisher};
 #[cfg(feature = "kafka")]
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
@@ -97,6 +98,9 @@ impl BrokerArguments {
     /// Creates the publisher, which connects when it publishes its first message.
     pub(crate) async fn publisher(self) -> Result<Broker, BoxError> {
         let url = url(self.broker, "broker", "UNANIMO_BROKER")?;
+        // Only the scheme, because a password may be PEM text.
+        check_setting(url.split(':').next().unwrap_or_default())
+            .map_err(|error| format!("cannot parse the broker's URL: {error}"))?;
         let (password_file, certificates) = (self.broker_password_file, self.broker_certificates);
         let scheme = url.split_once("://").map_or("", |(scheme, _)| scheme);
         let feature = match scheme {

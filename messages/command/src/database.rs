@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use unanimo_messages::{BoxError, Dialect, RelayOptions};
+use unanimo_messages::{BoxError, Dialect, RelayOptions, recognize_database};
 
 #[derive(Args)]
 pub(crate) struct DatabaseArguments {
@@ -25,12 +25,7 @@ impl DatabaseArguments {
     /// The options with which a relay of the service `source` connects.
     pub(crate) fn options(self, source: &str) -> Result<(Dialect, RelayOptions), BoxError> {
         let url = url(self.database, "database", "UNANIMO_DATABASE")?;
-        // Errors must not quote the URL, which may contain a password.
-        let dialect = match url.split_once("://") {
-            Some(("postgres" | "postgresql", _)) => Dialect::Postgres,
-            Some(("mariadb" | "mysql", _)) => Dialect::MariaDb,
-            _ => return Err("the database's URL begins with neither postgres:// nor mariadb://".into()),
-        };
+        let (dialect, _) = recognize_database(&url)?;
         if dialect == Dialect::Postgres && self.issuers.is_some() {
             return Err("--issuers requires MariaDB: add sslrootcert=FILE to PostgreSQL's URL".into());
         }

@@ -22,7 +22,7 @@ mod table;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use unanimo_coordinator::{LogFormat, LogOutput, VERSION_AND_COMMIT, log_to, runtime};
+use unanimo_coordinator::{LogFormat, LogOutput, VERSION_AND_COMMIT, log_to, parse_arguments, runtime};
 use unanimo_core::error_chain;
 use unanimo_messages::BoxError;
 
@@ -55,7 +55,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let log = LogOutput::open();
-    let Arguments { database, command } = Arguments::parse();
+    let Arguments { database, command } = parse_arguments();
     log_to(log.lines(), LogFormat::Text, LOG_FILTER);
     let result = runtime()
         .map_err(|error| format!("cannot start the worker threads: {error}").into())

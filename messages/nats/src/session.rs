@@ -11,7 +11,9 @@ use async_nats::{
 };
 use serde_json::Value;
 use tokio::sync::{broadcast, watch};
-use unanimo_messages::broker::{Failure, Session, is_local, plain_text_refusal, tls};
+use unanimo_messages::broker::{
+    Failure, Session, URL_ESCAPES, has_late_at_sign, is_local, plain_text_refusal, tls,
+};
 
 use crate::NatsOptions;
 use crate::credentials::Credentials;
@@ -194,7 +196,7 @@ impl NatsOptions {
 }
 
 fn parse_servers(url: &str) -> Result<Vec<ServerAddr>, Failure> {
-    if has_comma_in_credentials(url) {
+    if has_comma_in_credentials(url) || url.split(',').any(has_late_at_sign) {
         return Err(bad_url());
     }
     let servers: Result<Vec<ServerAddr>, _> = url.split(',').map(|one| one.trim().parse()).collect();
@@ -226,8 +228,9 @@ fn strip_credentials(servers: &[ServerAddr]) -> Result<Vec<ServerAddr>, Failure>
 
 /// Replaces the URL parser's error, which may quote the password.
 fn bad_url() -> Failure {
-    let reason = "invalid NATS URL: write tls://user:password@host:port for each server, and %2C for a comma in a password or token";
-    Failure::Refused(reason.to_owned())
+    Failure::Refused(format!(
+        "invalid NATS URL: write tls://user:password@host:port for each server, and %2C for a comma in a password or token; {URL_ESCAPES}"
+    ))
 }
 
 fn address(server: &ServerAddr) -> String {

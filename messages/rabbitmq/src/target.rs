@@ -14,7 +14,8 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use unanimo_messages::broker::{
-    Failure, connect, file_roots, identify, is_local, password, plain_text_refusal, system_roots, trust,
+    Failure, URL_ESCAPES, connect, file_roots, has_late_at_sign, identify, is_local, password,
+    plain_text_refusal, system_roots, trust,
 };
 
 use crate::connection::Connection;
@@ -40,8 +41,8 @@ const SETTINGS: [&str; 5] = [
 pub enum UrlError {
     /// The URL is malformed.
     #[error(
-        "cannot parse the RabbitMQ URL ({reason}). Use amqps://user:password@host:5671/virtual-host, with %3F for a \
-         question mark in the password"
+        "cannot parse the RabbitMQ URL ({reason}). Use amqps://user:password@host:5671/virtual-host, and \
+         settings after a question mark; {URL_ESCAPES}"
     )]
     Malformed {
         /// The reason that the URL is malformed.
@@ -181,6 +182,10 @@ impl Target {
 
 /// Parses a URL once for each of its hosts, which commas separate.
 fn parse_nodes(url: &str) -> Result<Vec<AMQPUri>, String> {
+    // A setting may name a file with an @. A password with a question mark makes an unknown setting.
+    if has_late_at_sign(url.split('?').next().unwrap_or_default()) {
+        return Err("it has an @ after its host".to_owned());
+    }
     let begin = url.find("://").map_or(url.len(), |at| at + "://".len());
     let end = url[begin..]
         .find(['/', '?', '#'])

@@ -10,7 +10,9 @@ use redis::{
 };
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use unanimo_messages::broker::{Failure, Session, Transport, check_plain_text, connect, password, tls};
+use unanimo_messages::broker::{
+    Failure, Session, Transport, URL_ESCAPES, check_plain_text, connect, has_late_at_sign, password, tls,
+};
 
 use crate::RedisOptions;
 
@@ -127,6 +129,9 @@ impl RedisOptions {
 
     /// The server, and whether it is called with TLS.
     fn target(&self) -> Result<(ConnectionInfo, bool), Failure> {
+        if has_late_at_sign(&self.url) {
+            return Err(bad_url());
+        }
         let secure = self.url.strip_prefix("rediss://");
         // Hides `rediss:` from the client, because the client's own TLS panics in a program with several
         // cryptographic providers.
@@ -144,7 +149,9 @@ impl RedisOptions {
 }
 
 fn bad_url() -> Failure {
-    Failure::Refused("invalid Redis URL: write rediss://user:password@host:port/database".to_owned())
+    Failure::Refused(format!(
+        "invalid Redis URL: write rediss://user:password@host:port/database; {URL_ESCAPES}"
+    ))
 }
 
 fn connect_failure(error: &RedisError, address: &str) -> Failure {

@@ -9,6 +9,7 @@ use aws_credential_types::provider::{ProvideCredentials, future};
 use aws_sdk_sqs::Client;
 use aws_sdk_sqs::config::{Credentials, IdentityCache};
 use unanimo_messages::broker::trim_secret;
+use unanimo_messages::secret_file;
 
 /// SQS's maximum visibility timeout.
 const MAX_SECONDS: u64 = 12 * 60 * 60;
@@ -81,11 +82,11 @@ struct KeyFile(PathBuf);
 impl KeyFile {
     /// The errors do not quote the file's content, which is a secret.
     async fn read(&self) -> Result<Credentials, String> {
-        let file = self.0.display();
+        let file = || secret_file(&self.0);
         let text = tokio::fs::read_to_string(&self.0).await;
-        let text = text.map_err(|error| format!("cannot read the access key from {file}: {error}"))?;
+        let text = text.map_err(|error| format!("cannot read the access key from {}: {error}", file()))?;
         parse_key(&text).ok_or_else(|| {
-            format!("{file} has no access key: write ACCESS_KEY_ID:SECRET_ACCESS_KEY, and :SESSION_TOKEN for a temporary one")
+            format!("{} has no access key: write ACCESS_KEY_ID:SECRET_ACCESS_KEY, and :SESSION_TOKEN for a temporary one", file())
         })
     }
 }

@@ -11,6 +11,7 @@ use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use unanimo_core::{normalize_pem, trim_secret};
 
 use super::Failure;
+use crate::secret_file;
 
 /// The file with the trusted CA certificates in a certificate folder. The file names are those of Kubernetes
 /// and `unanimo cert`.
@@ -31,7 +32,7 @@ pub async fn password(file: Option<&Path>) -> Result<Option<String>, Failure> {
     let password = password.map_err(|error| {
         Failure::Unavailable(format!(
             "cannot read the password from {}: {error}",
-            file.display()
+            secret_file(file)
         ))
     })?;
     Ok(Some(trim_secret(&password).to_owned()))

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 use unanimo_core::error_chain;
-use unanimo_sql::BoxError;
+use unanimo_sql::spelling::recognize;
+use unanimo_sql::{BoxError, Dialect};
 
 /// Options of a relay. Start from [`RelayOptions::new`] and change fields.
 #[derive(Clone)]
@@ -49,8 +50,7 @@ impl RelayOptions {
     }
 
     pub(crate) fn is_mariadb(&self) -> bool {
-        let schemes = ["mariadb:", "mysql:"];
-        schemes.iter().any(|scheme| self.url.starts_with(scheme))
+        matches!(recognize(&self.url), Ok((Dialect::MariaDb, _)))
     }
 
     #[cfg(not(all(feature = "mariadb", feature = "postgres")))]

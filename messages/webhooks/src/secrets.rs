@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
 
 use unanimo_core::trim_secret;
+use unanimo_messages::secret_file;
 
 use crate::scheme::Scheme;
 use crate::signature::Keys;
@@ -45,7 +46,7 @@ impl SecretFile {
         if last.as_ref() == failure {
             return;
         }
-        let file = self.path.display();
+        let file = secret_file(&self.path);
         match failure {
             Some(error) => {
                 tracing::error!(%file, %error, "cannot read webhook secrets; requests signed with them are refused");

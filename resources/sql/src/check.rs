@@ -159,7 +159,10 @@ pub fn is_accepted(name: &str) -> bool {
 }
 
 fn is_listed(accepted: &str, name: &str) -> bool {
-    accepted.split(',').any(|one| one.trim() == name)
+    // An environment file may have left its quotes around the list.
+    accepted
+        .split(',')
+        .any(|one| one.trim().trim_matches(['"', '\'']) == name)
 }
 
 fn refuse_unless(
@@ -197,6 +200,13 @@ mod tests {
     use super::*;
     use crate::schema::{CONSUMER, HTTP, OUTBOX, SAGAS};
     use crate::sql::{Sql, Value};
+
+    #[test]
+    fn a_list_in_quotes_accepts_each_of_its_names() {
+        for name in ["fsync", "stock"] {
+            assert!(is_listed("\"fsync, stock\"", name), "{name}");
+        }
+    }
 
     /// A server that answers only the question for its version.
     struct OldServer(Dialect, &'static str);

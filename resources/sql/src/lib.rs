@@ -6,7 +6,7 @@
 //! - [`Sql`], [`Connection`] and [`Database`] are the interface to a driver, and each supported driver
 //!   implements them behind a feature.
 //! - The modules `postgres` and `mariadb` open the library's own connections: they parse connection strings,
-//!   set up TLS, and dial.
+//!   set up TLS, and dial. [`spelling`] tells which of them a connection string is for.
 //! - [`Pool`] bounds the connections, and never reuses one whose state is unknown.
 //! - [`check`] refuses a server that is too old or could lose commits, and [`unfit_value`] recognises a value
 //!   that a server cannot take.
@@ -35,6 +35,7 @@ mod pool;
 pub mod postgres;
 pub mod redact;
 pub mod schema;
+pub mod spelling;
 mod sql;
 mod statement;
 pub mod unfit_value;

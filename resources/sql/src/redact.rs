@@ -3,13 +3,26 @@
 //! Servers quote data when they refuse it: `Failing row contains (…)`, `Duplicate entry 'name@example.org'`,
 //! `invalid input syntax for type integer: "…"`. What remains here is the error's code, and the constraint or
 //! column. The texts that a service raises itself stay.
+//!
+//! [`secret_file`] keeps a password out of errors that was given in place of its file.
 
 use std::borrow::Cow;
 use std::error::Error;
+use std::path::Path;
 
 use unanimo_core::{causes, error_chain};
 
 use crate::unfit_value::UNTRANSLATABLE;
+
+/// Names the file of a secret, for an error. The secret itself may have been given by mistake, so the path is
+/// shown only if its folder exists.
+pub fn secret_file(path: &Path) -> String {
+    let is_folder = |folder: &Path| folder.file_name().is_some() && folder.is_dir();
+    match path.parent().is_some_and(is_folder) {
+        true => path.display().to_string(),
+        false => "its file (the path is not shown, because it may be the secret itself)".to_owned(),
+    }
+}
 
 /// The error and its causes in one line, like [`error_chain`], without the data that a server has quoted.
 pub fn redacted_chain(error: &(dyn Error + 'static)) -> String {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use reference_bank::{AccountError, BankName};
+use unanimo_coordinator::{expanded_path, parse_arguments};
 use unanimo_core::{Address, ClusterId, IdError};
 use unanimo_harness::duration;
 
@@ -44,7 +45,7 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Parses the command line. Exits with a message if it is wrong.
     pub(crate) fn read() -> Self {
-        let parsed = Self::try_parse().and_then(Self::validate);
+        let parsed = parse_arguments::<Self>().validate();
         parsed.unwrap_or_else(|error| error.exit())
     }
 
@@ -158,7 +159,7 @@ pub(crate) struct RunArguments {
     pub(crate) json: bool,
     /// Keep the data and logs of all processes in this folder, which must be new or empty. By default they
     /// are in a temporary folder, which is removed after a successful run.
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = expanded_path())]
     pub(crate) data: Option<PathBuf>,
 }
 
@@ -304,7 +305,8 @@ mod tests {
 
     #[test]
     fn bad_arguments_are_refused_with_the_allowed_values() {
-        let cases: [(&[&str], &str); 29] = [
+        let cases: [(&[&str], &str); 30] = [
+            (&["--data", "\"/run\""], "only a shell removes the quotes"),
             (&["--seconds", "0"], "use a number from 1 to 3600"),
             (&["--seconds", "-1"], "use a number from 1 to 3600"),
             (&["--seconds", "5s"], "use a number from 1 to 3600"),

@@ -20,7 +20,7 @@ async fn errors_name_the_remedy_and_no_password() {
             1,
             "neither postgres://",
         ),
-        ("mariadb://ann:12?hidden@db/shop", "list", 1, "write %3F"),
+        ("mariadb://ann:12?hidden@db/shop", "list", 1, "%3F for ?"),
         (&unreachable, "list", 1, "cannot connect to PostgreSQL"),
         (
             &unreachable,
@@ -79,6 +79,45 @@ async fn errors_name_the_remedy_and_no_password() {
         assert!(ended.error.contains(expected), "{arguments}: {ended:?}");
         assert!(!ended.error.contains("hidden"), "{arguments}: {ended:?}");
     }
+}
+
+#[tokio::test]
+async fn no_part_of_a_misspelled_url_is_shown() {
+    let ports = PortBlock::claim().unwrap();
+    let mut wrong = Vec::new();
+    for (arguments, remedy) in [
+        (
+            "list --database mysql+pymysql://ann:hidden@HOST/shop",
+            "Connection refused",
+        ),
+        (
+            "list --database ann:hidden@tcp(HOST)/shop",
+            "mysql://USER:PASSWORD@",
+        ),
+        (
+            "list --database 'postgres://ann:hidden@HOST/shop'",
+            "remove the quotes",
+        ),
+        ("list postgres://ann:hidden@HOST/shop", "unexpected argument"),
+        ("postgres://ann:hidden@HOST/shop list", "unrecognized subcommand"),
+        ("show postgres://ann:hidden@HOST/shop", "invalid value"),
+        ("RELAY nats://ann:hidden@HOST", "unexpected argument"),
+        ("RELAY --broker \"nats://ann:hidden@HOST\"", "remove the quotes"),
+        // The clients would take a part of these secrets for the host, which the relay logs.
+        ("RELAY --broker nats://hidden/a@HOST", "%2F"),
+        ("RELAY --broker nats://HOST,nats://ann:a@hidden#b@HOST", "%23"),
+        ("RELAY --broker rediss://:a@hidden?b@HOST", "%3F"),
+        ("RELAY --broker amqps://ann:a@hidden/b@HOST", "%2F"),
+    ] {
+        let line = arguments.replace("RELAY", "relay --source shop");
+        let line = line.replace("HOST", &ports.address(0));
+        let database = format!("postgres://ann@{}/shop", ports.address(0));
+        let error = run(&database, &line.split(' ').collect::<Vec<_>>()).await.error;
+        if error.contains("hidden") || !error.contains(remedy) {
+            wrong.push((arguments, error));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[tokio::test]

@@ -4,26 +4,35 @@ use std::path::{Path, PathBuf};
 
 use mysql_async::{Opts, OptsBuilder, UrlError};
 use thiserror::Error;
-use unanimo_core::error_chain;
+use unanimo_core::{URL_ESCAPES, error_chain, has_late_at_sign};
 
 use super::server_error::ServerError;
 use super::target::{ConnectionError, Target};
 use super::tls::{TlsError, tls};
 use super::tls_files::split_url;
-use super::url_settings::{DriverUrl, KNOWN_SETTINGS, translate};
+use super::url_settings::{DriverUrl, KNOWN_SETTINGS, split_query, translate};
+use crate::spelling::{MYSQL_FORM, SpellingError, has_password, recognize};
+use crate::sql::Dialect;
 
 /// The database cannot be used.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The connection string is wrong.
-    #[error("cannot parse the connection string: {}", error_chain(.0))]
+    #[error("cannot parse the connection string ({}): write {MYSQL_FORM}; {URL_ESCAPES}", error_chain(.0))]
     Url(#[from] mysql_async::UrlError),
-    /// The connection string cannot be parsed, probably because its password contains a question mark.
-    #[error(
-        "cannot parse the connection string, which has an @ after a question mark: write %3F for a question mark in a password"
-    )]
-    UnescapedPassword,
-    /// A setting of the connection string is unknown, or asks for something that the library does not do.
+    /// The connection string is in quotes, or has the form of another driver.
+    #[error(transparent)]
+    Spelling(#[from] SpellingError),
+    /// The connection string is not for this database, or its password is not where it belongs.
+    #[error("cannot parse the connection string: write {MYSQL_FORM}; {URL_ESCAPES}")]
+    Form,
+    /// A setting of the connection string is unknown. Its name may be a part of the password.
+    #[error("setting number {number} of the connection string {KNOWN_SETTINGS}")]
+    UnknownSetting {
+        /// Its position after the question mark, from 1.
+        number: usize,
+    },
+    /// A setting of the connection string asks for something that the library does not do.
     #[error("the connection string's setting {name} {remedy}")]
     Setting {
         /// The setting's name.
@@ -58,26 +67,18 @@ pub fn parse(
     issuers: Option<&Path>,
     password_file: Option<PathBuf>,
 ) -> Result<(Target, String), ConnectError> {
-    let url = match url.strip_prefix("mariadb:") {
-        Some(rest) => format!("mysql:{rest}"),
-        None => url.to_owned(),
+    let (Dialect::MariaDb, given) = recognize(url)? else {
+        return Err(ConnectError::Form);
     };
-    let (url, files) = split_url(&url).map_err(TlsError::from)?;
+    check_separators(&given)?;
+    let (url, files) = split_url(&given).map_err(TlsError::from)?;
     let issuers = issuers.or(files.issuers.as_deref()).map(Path::to_owned);
     let DriverUrl {
         url,
         connect_timeout,
         setup,
     } = translate(&url, issuers.is_some())?;
-    let opts = Opts::from_url(&url).map_err(|error| match (url.split_once('?'), error) {
-        // The driver's error would quote the rest of the password as an unknown setting.
-        (Some((_, settings)), _) if settings.contains('@') => ConnectError::UnescapedPassword,
-        (_, UrlError::UnknownParameter { param }) => ConnectError::Setting {
-            name: param,
-            remedy: KNOWN_SETTINGS,
-        },
-        (_, error) => error.into(),
-    })?;
+    let opts = Opts::from_url(&url).map_err(|error| explain(error, &given))?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();
     let tls = tls(&opts, &url, issuers.as_deref(), &files)?;
@@ -91,4 +92,35 @@ pub fn parse(
         connect_timeout,
     );
     Ok((target, database))
+}
+
+/// Refuses a URL in which the driver would take a part of the password for the host, the database or a
+/// setting's value, which later errors quote.
+fn check_separators(url: &str) -> Result<(), ConnectError> {
+    let (base, _) = split_query(url).unwrap_or((url, ""));
+    let after_credentials = base.rfind('@').map_or(url, |at| &url[at..]);
+    match has_late_at_sign(base) || has_password(after_credentials) {
+        true => Err(ConnectError::Form),
+        false => Ok(()),
+    }
+}
+
+/// Replaces those errors of the driver that quote a part of the URL.
+fn explain(error: UrlError, url: &str) -> ConnectError {
+    let (_, query) = split_query(url).unwrap_or_default();
+    match error {
+        UrlError::UnknownParameter { param } if !query.contains('@') => {
+            let mut settings = query.split('&').filter(|setting| !setting.is_empty());
+            let index = settings.position(|setting| setting.split('=').next() == Some(&param));
+            index.map_or(ConnectError::Form, |index| ConnectError::UnknownSetting {
+                number: index + 1,
+            })
+        }
+        UrlError::UnknownParameter { .. } => ConnectError::Form,
+        UrlError::InvalidParamValue { param, .. } => ConnectError::Setting {
+            name: param,
+            remedy: "has an invalid value: see the documentation of mysql_async",
+        },
+        error => error.into(),
+    }
 }

@@ -18,6 +18,7 @@ use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certifi
 use super::baseline::Baseline;
 use super::tls::{read_identity, with_system_roots};
 use crate::check::{MARIADB_SETTINGS, refuse};
+use crate::redact::secret_file;
 
 /// Default timeout of a connection attempt. The operating system's default is several minutes.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,10 +52,10 @@ pub enum ConnectionError {
     #[error("{}", error_chain(.0))]
     Server(#[from] mysql_async::Error),
     /// The file with the password cannot be read.
-    #[error("cannot read the password from {}: {source}", file.display())]
+    #[error("cannot read the password from {file}: {source}")]
     PasswordFile {
-        /// The configured path of the password file.
-        file: PathBuf,
+        /// The configured path of the password file, unless it may be the password.
+        file: String,
         /// Why reading the file failed.
         source: io::Error,
     },
@@ -136,7 +137,7 @@ impl Target {
         if let Some(file) = &self.password_file {
             let password = tokio::fs::read_to_string(file).await;
             let password = password.map_err(|source| ConnectionError::PasswordFile {
-                file: file.clone(),
+                file: secret_file(file),
                 source,
             })?;
             opts = opts.pass(Some(trim_secret(&password)));

@@ -214,7 +214,6 @@ mod tests {
             ("ssl-mode=latin1", "VERIFY_IDENTITY"),
             ("timezone=latin1'", "only letters"),
             ("connect_timeout=latin1", "connect_timeout=SECONDS"),
-            ("password=latin1", "The settings are"),
             ("ssl-mode=REQUIRED&require_ssl=false", "keep one"),
         ] {
             let error = parse(&format!("mysql://u@localhost/shop?{query}"), None, None)

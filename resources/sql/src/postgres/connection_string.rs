@@ -8,10 +8,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
-use unanimo_core::error_chain;
+use unanimo_core::{URL_ESCAPES, UnfitSetting, error_chain};
 use unanimo_dial::{ClientCertificate, ClientCertificateError};
 
 use super::libpq_settings::{Environment, LibpqSettings, in_home};
+use crate::spelling::{MYSQL_FORM, POSTGRES_FORM, SpellingError};
 
 /// The folders in which libpq looks for the server's socket if no host is named: that of Linux distributions,
 /// and PostgreSQL's own.
@@ -20,14 +21,38 @@ pub(super) const SOCKET_FOLDERS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 /// A connection string that cannot be used.
 #[derive(Debug, Error)]
 pub enum UrlError {
-    /// The string is malformed, or has an unknown setting.
+    /// A setting has an invalid value.
     #[error("cannot parse the connection string, or a PG… variable: {}", error_chain(.0))]
     Malformed(#[from] tokio_postgres::Error),
-    /// The string is a URL with another scheme, or with text before its scheme.
-    #[error(
-        "the connection string begins with neither postgres:// nor postgresql://; remove any quotes, spaces or driver name"
-    )]
+    /// The string is in quotes, or has the form of another driver.
+    #[error(transparent)]
+    Spelling(#[from] SpellingError),
+    /// The string names MariaDB or MySQL.
+    #[error("the connection string is not for PostgreSQL: write {POSTGRES_FORM}")]
     Scheme,
+    /// A separator is wrong or not escaped, so that a password may have become part of another value.
+    #[error(
+        "cannot tell the parts of the connection string apart: write {POSTGRES_FORM}, or {MYSQL_FORM}; {URL_ESCAPES}"
+    )]
+    Separator,
+    /// libpq has no such setting. Its name may be a part of the password.
+    #[error(
+        "setting number {number} of {place} is unknown: remove it, or use libpq's name for it; {URL_ESCAPES}"
+    )]
+    UnknownSetting {
+        /// Its position, from 1. In a URL the count begins after the question mark.
+        number: usize,
+        /// The connection string, or its service.
+        place: &'static str,
+    },
+    /// A `PG…` variable is in quotes.
+    #[error("the environment variable {name}: {problem}")]
+    Variable {
+        /// The name of the variable.
+        name: &'static str,
+        /// What is wrong with its value.
+        problem: UnfitSetting,
+    },
     /// A setting has no `=`, or its quote is not closed.
     #[error(
         "cannot parse the connection string: each setting needs the form name=value, and each quote its end"
@@ -49,12 +74,9 @@ pub enum UrlError {
     },
     /// `sslmode` has an unknown value.
     #[error(
-        "sslmode={value} in the connection string or PGSSLMODE is not one of disable, allow, prefer, require, verify-ca, verify-full"
+        "sslmode in the connection string or PGSSLMODE is not one of disable, allow, prefer, require, verify-ca, verify-full"
     )]
-    SslMode {
-        /// What the connection string gives for `sslmode`.
-        value: String,
-    },
+    SslMode,
     /// The string trusts the system's CAs without a host name check, although an attacker can get a
     /// certificate from them.
     #[error(
@@ -156,10 +178,7 @@ impl ConnectionString {
             Some("require") => (SslMode::Require, Some(Trust::Anyone)),
             Some("prefer" | "allow") => (SslMode::Prefer, Some(Trust::Anyone)),
             Some("disable") => (SslMode::Disable, None),
-            Some(value) => {
-                let value = value.to_owned();
-                return Err(UrlError::SslMode { value });
-            }
+            Some(_) => return Err(UrlError::SslMode),
         };
         config.ssl_mode(mode);
         let client_certificate = client_certificate.filter(|_| trust.is_some());
@@ -533,7 +552,7 @@ mod tests {
     #[test]
     fn a_bad_string_is_refused() {
         let error = parse("postgres://a@db/shop?sslmode=full").unwrap_err();
-        assert!(error.to_string().contains("sslmode=full"), "{error}");
+        assert!(error.to_string().contains("sslmode in"), "{error}");
         for bad in ["postgres://a@db/shop?sslcolour=red", "host", "host=db port=many"] {
             assert!(parse(bad).is_err(), "{bad}");
         }
@@ -541,18 +560,16 @@ mod tests {
 
     #[test]
     fn a_url_with_another_scheme_is_not_quoted() {
-        for scheme in [
-            "postgresql+asyncpg",
-            "jdbc:postgresql",
-            " postgres",
-            "\"postgres",
-            "mariadb",
-        ] {
+        for scheme in ["jdbc:postgresql", "\"postgres", "mariadb"] {
             let url = format!("{scheme}://a:secret@db/shop?sslmode=require");
             let error = error_chain(&parse(&url).unwrap_err());
             assert!(!error.contains("secret"), "{error}");
         }
-        parse("host=db password=a://b").unwrap();
+        let expected = parse("host=db port=1 user=a password=a://b").unwrap().config;
+        for scheme in ["postgresql+asyncpg", " postgres"] {
+            let url = format!("{scheme}://a:a://b@db:1\n");
+            assert_eq!(parse(&url).unwrap().config, expected, "{scheme}");
+        }
     }
 
     #[test]

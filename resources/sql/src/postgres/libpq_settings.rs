@@ -8,8 +8,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
+use unanimo_core::{UnfitSetting, check_setting};
 
 use super::connection_string::UrlError;
+use crate::spelling::{has_password, recognize};
+use crate::sql::Dialect;
 
 /// Reads an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -46,32 +49,86 @@ const VARIABLES: [(&str, &str); 28] = [
     ("min_protocol_version", "PGMINPROTOCOLVERSION"),
 ];
 
+/// The other known settings.
+const WITHOUT_VARIABLE: [&str; 19] = [
+    "service",
+    "application_name",
+    "fallback_application_name",
+    "client_encoding",
+    "tcp_user_timeout",
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_count",
+    "keepalives_retries",
+    "sslcompression",
+    "sslpassword",
+    "max_protocol_version",
+    "krbsrvname",
+    "gsslib",
+    "gssdelegation",
+    // Those of Prisma, JDBC and pgx, which are refused with a remedy.
+    "schema",
+    "currentSchema",
+    "search_path",
+];
+
+/// The variables that name the service and its files.
+const SERVICE_VARIABLES: [&str; 3] = ["PGSERVICE", "PGSERVICEFILE", "PGSYSCONFDIR"];
+
 /// The settings of a connection, under libpq's names. Values are bytes, because a password need not be text.
 #[derive(Default)]
 pub(super) struct LibpqSettings(BTreeMap<String, Vec<u8>>);
 
 impl LibpqSettings {
     pub(super) fn collect(text: &str, environment: Environment<'_>) -> Result<Self, UrlError> {
-        let mut settings = match text.split_once("://") {
-            Some(("postgres" | "postgresql", rest)) => Self::of_url(rest)?,
-            // The parser of pairs would quote the URL, with its password, as an unknown setting.
-            Some((scheme, _)) if !scheme.contains('=') => return Err(UrlError::Scheme),
-            _ => Self::of_pairs(text)?,
+        let (Dialect::Postgres, text) = recognize(text)? else {
+            return Err(UrlError::Scheme);
         };
+        let mut settings = match text.strip_prefix("postgres://") {
+            Some(rest) => Self::of_url(rest)?,
+            None => Self::of_pairs(&text)?,
+        };
+        settings.check_separators()?;
+        for name in SERVICE_VARIABLES {
+            check_variable(name, &environment(name).unwrap_or_default())?;
+        }
         if let Some(service) = settings.take("service").or_else(|| environment("PGSERVICE")) {
-            for (name, value) in read_service(&service, environment)? {
-                settings.0.entry(name).or_insert(value.into());
+            for ((name, value), number) in read_service(&service, environment)?.into_iter().zip(1..) {
+                check_known(name.trim(), number, "the service's section")?;
+                settings.0.entry(name.trim().to_owned()).or_insert(value.into());
             }
         }
         for (name, variable) in VARIABLES {
-            if let Some(value) = environment(variable) {
-                settings.0.entry(name.to_owned()).or_insert(value.into());
+            if let Some(value) = environment(variable).filter(|_| !settings.0.contains_key(name)) {
+                check_variable(variable, &value)?;
+                settings.0.insert(name.to_owned(), value.into());
             }
         }
+        settings.check_separators()?;
         // An empty value hides the later sources, and stands for the default.
         settings.0.retain(|_, value| !value.is_empty());
         settings.remove_foreign()?;
         Ok(settings)
+    }
+
+    /// Refuses a value that has swallowed the password or a part of it, because the errors of resolvers and
+    /// servers quote hosts, users and databases.
+    fn check_separators(&self) -> Result<(), UrlError> {
+        let is_host = |host: &str| {
+            host.starts_with('/') || host.chars().all(|c| c.is_alphanumeric() || "-_.:%".contains(c))
+        };
+        let is_intact = |(name, value): (&String, &Vec<u8>)| match (&**name, String::from_utf8_lossy(value)) {
+            ("password" | "sslpassword", _) => true,
+            (_, value) if has_password(&value) => false,
+            ("host", hosts) => hosts.split(',').all(is_host),
+            ("user" | "dbname" | "service", value) => !value.contains("://"),
+            _ => true,
+        };
+        match self.0.iter().all(is_intact) {
+            true => Ok(()),
+            false => Err(UrlError::Separator),
+        }
     }
 
     /// Removes a setting, and returns its value.
@@ -121,6 +178,10 @@ impl LibpqSettings {
                     "connections use TLS 1.2 or 1.3; the server's setting of the same name restricts that"
                 }
                 ("require_auth", _) => "channel_binding=require demands SCRAM",
+                ("schema" | "currentSchema" | "search_path", _) => {
+                    "the default schema is public; for another one write options=-csearch_path%3DSCHEMA, or set the \
+                     role's search_path"
+                }
                 ("requirepeer", _) => "protect the socket's folder by its permissions",
                 ("sslsni" | "min_protocol_version", _) => "only its default is available",
                 ("target_session_attrs", "standby" | "prefer-standby") => {
@@ -147,6 +208,9 @@ impl LibpqSettings {
         };
         let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        if rest.contains('@') {
+            return Err(UrlError::Separator);
+        }
         let (addresses, database) = rest.split_once('/').unwrap_or((rest, ""));
         let split_port = |address| match str::rsplit_once(address, ':') {
             Some((host, port)) if !address.ends_with(']') => (host.trim_matches(['[', ']']), port),
@@ -162,11 +226,14 @@ impl LibpqSettings {
             ("dbname", database),
         ];
         let mut settings = Self::default();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        for (pair, number) in query.split('&').filter(|pair| !pair.is_empty()).zip(1..) {
             match pair.split_once('=').ok_or(UrlError::MissingValue)? {
                 // JDBC's form, which libpq accepts.
                 ("ssl", "true") => settings.set("sslmode", "require".into()),
-                (name, value) => settings.set(name, decode(value)),
+                (name, value) => {
+                    check_known(name, number, "the connection string")?;
+                    settings.set(name, decode(value));
+                }
             }
         }
         for (name, value) in parts.into_iter().filter(|(_, value)| !value.is_empty()) {
@@ -178,12 +245,19 @@ impl LibpqSettings {
     /// Parses a list such as `host=a password='b c'`.
     fn of_pairs(text: &str) -> Result<Self, UrlError> {
         let (mut settings, mut rest) = (Self::default(), text.trim_start());
+        let mut number = 0;
         while !rest.is_empty() {
+            number += 1;
             let (name, after) = rest.split_once('=').ok_or(UrlError::MissingValue)?;
             if name.trim().contains(char::is_whitespace) {
                 return Err(UrlError::MissingValue);
             }
             let (value, after) = read_value(after.trim_start()).ok_or(UrlError::MissingValue)?;
+            // ADO's form, as in `server=db;uid=ann`.
+            if value.contains(';') && !is_known(name.trim()) {
+                return Err(UrlError::Separator);
+            }
+            check_known(name.trim(), number, "the connection string")?;
             settings.set(name.trim(), value.into());
             rest = after.trim_start();
         }
@@ -199,6 +273,26 @@ impl LibpqSettings {
             }
             _ => _ = self.0.insert(name.to_owned(), value),
         }
+    }
+}
+
+fn is_known(name: &str) -> bool {
+    VARIABLES.iter().any(|(known, _)| *known == name) || WITHOUT_VARIABLE.contains(&name)
+}
+
+/// Refuses an unknown setting here, because `tokio-postgres` would quote it.
+fn check_known(name: &str, number: usize, place: &'static str) -> Result<(), UrlError> {
+    match is_known(name) {
+        true => Ok(()),
+        false => Err(UrlError::UnknownSetting { number, place }),
+    }
+}
+
+fn check_variable(name: &'static str, value: &str) -> Result<(), UrlError> {
+    match check_setting(value) {
+        // A password may begin with a quote.
+        Err(UnfitSetting::Quoted) if name == "PGPASSWORD" => Ok(()),
+        checked => checked.map_err(|problem| UrlError::Variable { name, problem }),
     }
 }
 

@@ -19,6 +19,7 @@ use super::quoting::identifier;
 use super::sql::{Sql, TokioPostgres};
 use crate::BoxError;
 use crate::drivers::{REACHES_SERVER, UNSUPPORTED};
+use crate::redact::secret_file;
 
 /// Default timeouts, which the connection string can change. The operating system's defaults are minutes to
 /// hours.
@@ -75,10 +76,10 @@ pub enum ConnectionError {
         kind: &'static str,
     },
     /// The file with the password cannot be read.
-    #[error("cannot read the password from {}: {source}", file.display())]
+    #[error("cannot read the password from {file}: {source}")]
     PasswordFile {
-        /// The configured path of the password file.
-        file: PathBuf,
+        /// The configured path of the password file, unless it may be the password.
+        file: String,
         /// Why reading the file failed.
         source: io::Error,
     },
@@ -269,7 +270,7 @@ impl Target {
         if let Some(file) = &self.password_file {
             let password = tokio::fs::read_to_string(file).await;
             let password = password.map_err(|source| ConnectionError::PasswordFile {
-                file: file.clone(),
+                file: secret_file(file),
                 source,
             })?;
             config.password(trim_secret(&password));
