@@ -1,10 +1,11 @@
 //! Reads a message as a broker has delivered it.
 //!
 //! Producers follow one of three conventions, which are tried in this order. A CloudEvent in *structured
-//! mode* has the content type `application/cloudevents+json`, and its attributes and data in the body. One in
-//! *binary mode*, as the relay sends it, has its attributes in headers. A *plain* message has neither, but an
-//! id in the field that its broker has for that. Anything else is [`Unreadable`], and a consumer's
-//! [mapping](crate::Consumer::map_unreadable) may still read it.
+//! mode* has its attributes and data in the body. Its content type is `application/cloudevents+json`, or it
+//! has none, because the binding for NATS predates headers. One in *binary mode*, as the relay sends it, has
+//! its attributes in headers. A *plain* message has neither, but an id in the field that its broker has for
+//! that. Anything else is [`Unreadable`], and a consumer's [mapping](crate::Consumer::map_unreadable) may
+//! still read it.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -20,6 +21,7 @@ use crate::message::Message;
 use crate::subscriber::Unreadable;
 
 const STRUCTURED: &str = "application/cloudevents";
+const STRUCTURED_JSON: &str = "application/cloudevents+json";
 
 /// Names and values, of headers or of attributes.
 type Fields = BTreeMap<String, String>;
@@ -83,13 +85,17 @@ impl RawMessage {
     fn read(&self, mut headers: Fields) -> Result<Message, String> {
         unpack_headers(&mut headers)?;
         let mut payload = self.payload.clone();
+        let is_binary = headers.keys().any(|name| name.starts_with(EXTENSION));
+        if !is_binary && headers.get(CONTENT_TYPE).is_none_or(String::is_empty) && is_event(&payload) {
+            headers.insert(CONTENT_TYPE.to_owned(), STRUCTURED_JSON.to_owned());
+        }
         let is_structured = headers
             .get(CONTENT_TYPE)
             .is_some_and(|name| media_type(name).starts_with(STRUCTURED));
         if is_structured {
             payload = unwrap_structured(&self.payload, &mut headers)?;
         }
-        let is_plain = !is_structured && !headers.keys().any(|name| name.starts_with(EXTENSION));
+        let is_plain = !is_structured && !is_binary;
         let mut take = |name: &str| headers.remove(name).filter(|value| !value.is_empty());
         let (trace_parent, transaction) = (take(TRACE_PARENT), take(TRANSACTION));
         // Some bindings, and the tracing extension, carry these two as attributes.
@@ -171,12 +177,21 @@ fn parse_time(time: &str) -> Result<SystemTime, String> {
     })
 }
 
+/// Whether a body is a JSON object with all the attributes that an event needs.
+fn is_event(body: &[u8]) -> bool {
+    let members = serde_json::from_slice::<BTreeMap<String, &RawValue>>(body);
+    let members = members.unwrap_or_default();
+    let text = |name: &str| serde_json::from_str::<String>(members.get(name)?.get()).ok();
+    text("specversion").as_deref() == Some(VERSION)
+        && ["id", "source", "type"].map(text).iter().all(Option::is_some)
+}
+
 /// Moves the attributes of an event in the JSON format into `headers`, and returns its data.
 fn unwrap_structured(body: &[u8], headers: &mut Fields) -> Result<Bytes, String> {
     let format = media_type(&headers.remove(CONTENT_TYPE).unwrap_or_default());
-    if format != "application/cloudevents+json" {
+    if format != STRUCTURED_JSON {
         return Err(format!(
-            "its format is {format}, and only application/cloudevents+json is supported"
+            "its format is {format}, and only {STRUCTURED_JSON} is supported"
         ));
     }
     // The parser's error has a position, and quotes no content but for a bare value.

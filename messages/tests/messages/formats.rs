@@ -124,6 +124,37 @@ fn a_plain_message_needs_an_id() {
 }
 
 #[test]
+fn an_event_without_a_content_type_is_known_by_its_body() {
+    let event = r#"{"specversion": "1.0", "id": "e1", "source": "/erp", "type": "Paid", "data": [1]}"#;
+    let read = |headers: &[(&str, &str)], body: &str| {
+        let id = Some("m1".to_owned());
+        RawMessage {
+            id,
+            ..raw(headers, body)
+        }
+        .parse("ce-")
+        .unwrap()
+    };
+    // Each copy has another id at the broker, so the event's own id counts.
+    let expected = read(&[("content-type", "application/cloudevents+json")], event);
+    assert_eq!((&*expected.id, &*expected.payload), ("e1", &b"[1]"[..]));
+    assert_eq!(read(&[], event), expected);
+    assert_eq!(read(&[("traceparent", "00-1")], event).id, "e1");
+
+    // An event may be the payload of another message, and other JSON has some of these names, too.
+    for (headers, body, id) in [
+        (&BINARY[..], event.to_owned(), "A234-1234-1234"),
+        (&[("content-type", "application/json")], event.to_owned(), "m1"),
+        (&[], event.replace("specversion", "version"), "m1"),
+        (&[], event.replace("source", "origin"), "m1"),
+        (&[], r#"["1.0", "e1", "/erp", "Paid"]"#.to_owned(), "m1"),
+    ] {
+        let message = read(headers, &body);
+        assert_eq!((&*message.id, &*message.payload), (id, body.as_bytes()));
+    }
+}
+
+#[test]
 fn a_broken_event_is_unreadable_with_its_cause() {
     for (members, cause) in [
         (json!({"id": null}), "id is missing"),

@@ -112,7 +112,8 @@ pub async fn a_message_arrives_as_it_was_sent<B: Broker>() {
     assert_eq!(first_deliveries(3, &mut subscriber).await, sent.map(Ok));
 }
 
-/// CloudEvents in binary and in structured mode are read, also if another library has sent them.
+/// CloudEvents in binary and in structured mode are read, also if another library has sent them, and also
+/// without any header.
 pub async fn events_of_other_producers_are_read<B: Broker>() {
     let broker = B::create("suite-foreign").await;
     let binary = [
@@ -128,8 +129,9 @@ pub async fn events_of_other_producers_are_read<B: Broker>() {
     let structured = [("content-type", "application/cloudevents+json; charset=utf-8")];
     let event = r#"{"specversion":"1.0","id":"8","source":"/erp","type":"Paid","subject":"a","region":"north","data":{"n":1}}"#;
     broker.send_foreign(&structured, event).await;
+    broker.send_foreign(&[], &event.replace('8', "10")).await;
 
-    let expected = ["7", "8"].map(|id| Message {
+    let expected = ["7", "8", "10"].map(|id| Message {
         id: id.to_owned(),
         source: "/erp".to_owned(),
         topic: "suite-foreign".to_owned(),
@@ -141,7 +143,7 @@ pub async fn events_of_other_producers_are_read<B: Broker>() {
         ..Message::default()
     });
     assert_eq!(
-        first_deliveries(2, &mut broker.subscriber()).await,
+        first_deliveries(3, &mut broker.subscriber()).await,
         expected.map(Ok)
     );
 }
