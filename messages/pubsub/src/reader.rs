@@ -146,7 +146,7 @@ impl Reader {
     async fn check(&self, connection: &Connection, name: &str, topic: &str) -> Result<(), Failure> {
         let has_subscribed = self.shutdown.borrow().is_some();
         match connection.subscription(name).await {
-            Ok(subscription) => check_subscription(&subscription, topic),
+            Ok(subscription) => check_subscription(connection, &subscription, topic).await,
             Err(error) if error.code != Some(Code::NotFound) => refuse_unread(&error, name),
             Err(_) if has_subscribed => {
                 let lost = format!("the subscription {name} was deleted");
@@ -179,11 +179,10 @@ impl Reader {
                 Ok(())
             }
             Err(error) if error.code == Some(Code::AlreadyExists) => {
-                let found = connection.subscription(name).await;
-                found.map_or_else(
-                    |error| refuse_unread(&error, name),
-                    |found| check_subscription(&found, topic),
-                )
+                match connection.subscription(name).await {
+                    Ok(found) => check_subscription(connection, &found, topic).await,
+                    Err(error) => refuse_unread(&error, name),
+                }
             }
             Err(error) if error.code == Some(Code::PermissionDenied) => Err(Failure::Refused(format!(
                 "there is no subscription {name}, and no permission to create it. Run `{create}`, or grant the role roles/pubsub.editor"

@@ -4,6 +4,12 @@
 //! A topic stores nothing: Pub/Sub copies a message to each subscription, and confirms it even if there is
 //! none. So a publisher needs one safe subscription. It accepts unsafe ones beside that, because they may
 //! belong to readers with other needs, such as an export. Each subscriber checks its own.
+//!
+//! Pub/Sub does not show that a message has expired, so no subscriber could stop at the gap. Therefore a
+//! publisher requires the longest retention. A subscriber accepts a shorter one, because it would lose more
+//! by waiting.
+
+use std::time::Duration;
 
 use google_cloud_gax::error::rpc::Code;
 use google_cloud_pubsub::model::{ExpirationPolicy, Subscription};
@@ -11,20 +17,26 @@ use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::connection::{Connection, RequestError};
 
+/// The longest time for which Pub/Sub keeps a message.
+const MAX_RETENTION: Duration = Duration::from_hours(31 * 24);
+
 /// A subscription with safe settings.
 pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
-    Subscription::new()
+    let mut subscription = Subscription::new()
         .set_name(name)
         .set_topic(topic)
         .set_enable_message_ordering(true)
         // A policy without a period never expires.
-        .set_expiration_policy(ExpirationPolicy::new())
+        .set_expiration_policy(ExpirationPolicy::new());
+    subscription.message_retention_duration = MAX_RETENTION.try_into().ok();
+    subscription
 }
 
 /// The operator's command that creates a [`safe_subscription`].
 pub(crate) fn create_command(name: &str, topic: &str) -> String {
     format!(
-        "gcloud pubsub subscriptions create {name} --topic={topic} --enable-message-ordering --expiration-period=never"
+        "gcloud pubsub subscriptions create {name} --topic={topic} --enable-message-ordering --expiration-period=never \
+         --message-retention-duration=31d"
     )
 }
 
@@ -37,7 +49,10 @@ pub(crate) async fn check_topic(connection: &Connection, topic: &str) -> Result<
     let mut refusal = None;
     for name in names {
         let checked = match connection.subscription(&name).await {
-            Ok(subscription) => check_subscription(&subscription, topic),
+            Ok(subscription) => {
+                let problems = problems(&subscription, topic, true).into_iter();
+                refuse_settings(problems.chain(short_retention(&subscription)))
+            }
             Err(error) if error.code.is_none() => return refuse_unread(&error, &name),
             Err(error) => refuse_unread(&error, &name),
         };
@@ -63,19 +78,57 @@ pub(crate) fn refuse_unread(error: &RequestError, name: &str) -> Result<(), Fail
     }
 }
 
-/// Refuses a subscription that loses or reorders the messages of this topic. Names all such settings at once.
-pub(crate) fn check_subscription(subscription: &Subscription, topic: &str) -> Result<(), Failure> {
+/// Refuses to read a subscription that loses or reorders the messages of this topic. Names all such settings
+/// at once.
+pub(crate) async fn check_subscription(
+    connection: &Connection,
+    subscription: &Subscription,
+    topic: &str,
+) -> Result<(), Failure> {
+    let mut is_of_topic = subscription.topic == topic;
+    // Only Pub/Sub knows whether a project's id and a number name the same project.
+    if !is_of_topic && [topic, &subscription.topic].into_iter().any(has_project_number) {
+        is_of_topic = match connection.subscriptions_of(topic).await {
+            Ok(names) => names.contains(&subscription.name),
+            Err(error) => refuse_unread(&error, topic).map(|()| true)?,
+        };
+    }
+    refuse_settings(problems(subscription, topic, is_of_topic))
+}
+
+/// The id of a project begins with a letter.
+fn has_project_number(name: &str) -> bool {
+    let project = name.split('/').nth(1);
+    project.is_some_and(|project| project.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// A message stays for the longer of the subscription's and the topic's retention.
+fn short_retention(subscription: &Subscription) -> Option<(&'static str, String)> {
+    let periods = [
+        &subscription.message_retention_duration,
+        &subscription.topic_message_retention_duration,
+    ];
+    let seconds = periods.into_iter().flatten().map(|period| period.seconds()).max();
+    if seconds >= Some(MAX_RETENTION.as_secs().cast_signed()) {
+        return None;
+    }
+    let name = &subscription.name;
+    let problem = format!(
+        "{name} drops unread messages before 31 days have passed, and tells no consumer. Run `gcloud pubsub subscriptions update {name} \
+         --message-retention-duration=31d`"
+    );
+    Some(("message_retention_duration", problem))
+}
+
+/// The settings that both sides refuse, each with its problem.
+fn problems(subscription: &Subscription, topic: &str, is_of_topic: bool) -> Vec<(&'static str, String)> {
     let name = &subscription.name;
     let create = create_command("NAME", topic);
     let lasts = |policy: &ExpirationPolicy| policy.ttl.as_ref().is_none_or(|period| period.seconds() == 0);
-    // Only the ids are compared, because Pub/Sub may name a project by its id where the options have its
-    // number.
-    let is_attached =
-        !subscription.detached && subscription.topic.rsplit('/').next() == topic.rsplit('/').next();
     let rules = [
         (
             "subscription_topic",
-            !is_attached,
+            subscription.detached || !is_of_topic,
             format!(
                 "receives no messages of {topic}: it is detached, or its topic is deleted or another one. Replace it: `{create}`"
             ),
@@ -105,5 +158,7 @@ pub(crate) fn check_subscription(subscription: &Subscription, topic: &str) -> Re
         ),
     ];
     let broken = rules.into_iter().filter(|(_, is_broken, _)| *is_broken);
-    refuse_settings(broken.map(|(setting, _, problem)| (setting, format!("{name} {problem}"))))
+    broken
+        .map(|(setting, _, problem)| (setting, format!("{name} {problem}")))
+        .collect()
 }

@@ -1,8 +1,8 @@
 // Command pstest serves Google's fake of Pub/Sub at the address in its argument. It keeps everything in memory.
 //
 // The fake speaks only gRPC, and Google's Rust client manages topics and subscriptions over REST, so this program translates those calls on
-// the same port. It also adds two of Pub/Sub's size limits and, for resources with certain names, missing permissions, and it logs each
-// change of an acknowledgement deadline.
+// the same port. It also adds two of Pub/Sub's size limits, its longest retention, a project's number and, for resources with certain
+// names, missing permissions, and it logs each change of an acknowledgement deadline.
 package main
 
 import (
@@ -13,6 +13,8 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
+	"time"
 
 	pb "cloud.google.com/go/pubsub/v2/apiv1/pubsubpb"
 	"cloud.google.com/go/pubsub/v2/pstest"
@@ -23,12 +25,14 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
 const (
 	maxRequestBytes   = 10_000_000
 	maxAttributeBytes = 1024
+	maxRetention      = 31 * 24 * time.Hour
 )
 
 var errDenied = status.Error(codes.PermissionDenied, "User not authorized to perform this action.")
@@ -38,7 +42,7 @@ func main() {
 		log.Fatal("usage: pstest HOST:PORT")
 	}
 	// The fake's own listener stays unused.
-	fake := service{&pstest.NewServerWithAddress("127.0.0.1:0").GServer}
+	fake := service{&pstest.NewServerWithAddress("127.0.0.1:0").GServer, new(sync.Map)}
 	rpc := grpc.NewServer(grpc.MaxRecvMsgSize(2 * maxRequestBytes))
 	pb.RegisterPublisherServer(rpc, fake)
 	pb.RegisterSubscriberServer(rpc, fake)
@@ -59,12 +63,13 @@ func main() {
 }
 
 // rest serves a call over REST. The path names the resource, which goes into this field of the request. Nobody may read the settings of a
-// resource whose name ends in "-hidden".
+// resource whose name ends in "-hidden". The project "shop" has the number 1234.
 func rest[Request, Response proto.Message](
 	call func(context.Context, Request) (Response, error), field protoreflect.Name,
 ) http.HandlerFunc {
 	serve := func(r *http.Request) ([]byte, error) {
 		name := strings.TrimSuffix(strings.TrimPrefix(r.URL.Path, "/v1/"), "/subscriptions")
+		name = strings.Replace(name, "projects/1234/", "projects/shop/", 1)
 		if r.Method == http.MethodGet && strings.HasSuffix(name, "-hidden") {
 			return nil, errDenied
 		}
@@ -97,7 +102,33 @@ func rest[Request, Response proto.Message](
 	}
 }
 
-type service struct{ *pstest.GServer }
+type service struct {
+	*pstest.GServer
+	// Whether a subscription has the longest retention, by its name.
+	lasting *sync.Map
+}
+
+// CreateSubscription accepts the longest retention of Pub/Sub, where the fake has a limit of seven days.
+func (s service) CreateSubscription(ctx context.Context, request *pb.Subscription) (*pb.Subscription, error) {
+	isLasting := request.MessageRetentionDuration.AsDuration() == maxRetention
+	if isLasting {
+		request.MessageRetentionDuration = nil
+	}
+	created, err := s.GServer.CreateSubscription(ctx, request)
+	if err == nil {
+		s.lasting.Store(request.Name, isLasting)
+	}
+	return created, err
+}
+
+func (s service) GetSubscription(ctx context.Context, request *pb.GetSubscriptionRequest) (*pb.Subscription, error) {
+	found, err := s.GServer.GetSubscription(ctx, request)
+	if isLasting, _ := s.lasting.Load(request.Subscription); err == nil && isLasting == true {
+		found = proto.CloneOf(found)
+		found.MessageRetentionDuration = durationpb.New(maxRetention)
+	}
+	return found, err
+}
 
 // Publish enforces the size limits. Nobody may publish to a topic whose name ends in "-read-only".
 func (s service) Publish(ctx context.Context, request *pb.PublishRequest) (*pb.PublishResponse, error) {

@@ -1,5 +1,7 @@
 //! What an operator does to Pub/Sub, for the tests and for the example `pubsub_rates`.
 
+use std::time::Duration;
+
 use google_cloud_auth::credentials::{Credentials, anonymous};
 use google_cloud_pubsub::client::{SubscriptionAdmin, TopicAdmin};
 use google_cloud_pubsub::model::{ExpirationPolicy, Subscription};
@@ -17,9 +19,11 @@ pub(crate) fn default_subscription(name: &str, topic: &str) -> Subscription {
 }
 
 pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
-    default_subscription(name, topic)
+    let mut subscription = default_subscription(name, topic)
         .set_enable_message_ordering(true)
-        .set_expiration_policy(ExpirationPolicy::new())
+        .set_expiration_policy(ExpirationPolicy::new());
+    subscription.message_retention_duration = Duration::from_hours(31 * 24).try_into().ok();
+    subscription
 }
 
 /// Creates a topic without a subscription.

@@ -1,5 +1,6 @@
 //! Topics and subscriptions that lose or reorder messages, and the permissions to see that.
 
+use google_cloud_pubsub::client::TopicAdmin;
 use google_cloud_pubsub::model::{DeadLetterPolicy, ExpirationPolicy};
 use unanimo_broker_suite::guarantees::settle_in_order;
 use unanimo_broker_suite::orders::Orders;
@@ -11,9 +12,9 @@ use unanimo_harness::{rerun_test, wait_until};
 use unanimo_messages::Publisher as _;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
 
-use crate::admin::{default_subscription, safe_subscription};
+use crate::admin::{default_subscription, nobody, safe_subscription};
 use crate::server::{
-    create, create_subscription, create_topic, delete_subscription, options, publisher, subscriber,
+    create, create_subscription, create_topic, delete_subscription, endpoint, options, publisher, subscriber,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,6 +100,49 @@ async fn both_sides_refuse_each_unsafe_setting() {
         subscription_refusal(mistaken).await,
         (false, "receives no messages of projects/shop/topics/unordered"),
     );
+}
+
+#[tokio::test]
+async fn only_a_publisher_needs_the_longest_retention() {
+    let topic = "one-week";
+    create_topic(topic).await;
+    let mut subscription = safe_subscription(topic, topic);
+    subscription.message_retention_duration = None;
+    create_subscription(subscription).await;
+    let sent = message(topic, "a", 0);
+    assert_failure(
+        refusal(&publisher(), &sent).await,
+        (false, "subscriptions/one-week --message-retention-duration=31d"),
+    );
+    create_subscription(safe_subscription("one-month", topic)).await;
+    publish(&publisher(), &sent).await;
+    settle_in_order(0..1, &mut subscriber(topic)).await;
+}
+
+/// The test server knows the project `shop` also by the number 1234.
+#[tokio::test]
+async fn a_topic_of_another_project_is_another_topic() {
+    let name = "namesake";
+    create(name).await;
+    publish(&publisher(), &message(name, "a", 0)).await;
+    let subscribe =
+        |project| PubSubSubscriber::new(options(), &format!("projects/{project}/topics/{name}"), name);
+    for project in ["warehouse", "5678"] {
+        let topics = TopicAdmin::builder()
+            .with_endpoint(endpoint())
+            .with_credentials(nobody());
+        let create = topics.build().await.unwrap().create_topic();
+        create
+            .set_name(format!("projects/{project}/topics/{name}"))
+            .send()
+            .await
+            .unwrap();
+        assert_failure(
+            subscription_refusal(subscribe(project)).await,
+            (false, "unsafe setting subscription_topic"),
+        );
+    }
+    settle_in_order(0..1, &mut subscribe("1234")).await;
 }
 
 #[tokio::test]
