@@ -39,6 +39,7 @@
 
 mod client;
 mod failure;
+mod layout;
 mod member;
 mod native;
 mod offsets;
@@ -46,6 +47,7 @@ mod options;
 mod progress;
 mod publisher;
 mod record;
+mod start;
 mod subscriber;
 mod token;
 mod topic;

@@ -25,7 +25,7 @@ use crate::client::{Client, Context, REQUEST_TIMEOUT};
 use crate::failure::code;
 use crate::native::{self, Description};
 use crate::offsets::{Offsets, Subscription};
-use crate::progress::{KafkaReceipt, Position, Progress};
+use crate::progress::{Cursor, Hold, KafkaReceipt, NO_EPOCH, Position, Progress};
 use crate::record;
 use crate::topic::{check_id, check_name};
 
@@ -151,14 +151,20 @@ pub(crate) async fn follow(
         if subscription.store.is_some() {
             check_id(&subscription.topic, topic.id)?;
         }
+        let cluster = consumer.call(|consumer, _| {
+            let id = consumer.client().fetch_cluster_id(REQUEST_TIMEOUT);
+            id.ok_or(Code::OperationTimedOut)
+        });
         let offsets = Offsets {
             subscription,
             consumer: &consumer,
             topic,
+            cluster: cluster.await.map_err(|code| subscription.failure(code))?,
         };
-        Ok((offsets.check().await?, offsets))
+        offsets.check().await?;
+        Ok(offsets)
     };
-    let (start, offsets) = select! {
+    let offsets = select! {
         checked = consumer.health.guard(checking) => checked.and_then(|checked| checked)?,
         never = serve_callbacks(&consumer) => match never {},
         () = deliveries.closed() => return Ok(()),
@@ -172,7 +178,7 @@ pub(crate) async fn follow(
         deliveries,
     };
     select! {
-        ended = member.read(&mut rebalances, start) => ended.map(|never| match never {}),
+        ended = member.read(&mut rebalances) => ended.map(|never| match never {}),
         ended = member.watch_topic() => ended.map(|never| match never {}),
         () = deliveries.closed() => {
             member.hand_over().await;
@@ -217,7 +223,12 @@ async fn describe(
     let topic = subscription.topic.clone();
     let described = consumer
         .call(move |consumer, is_awaited| native::describe_topic(consumer.client(), &topic, is_awaited));
-    described.await.map_err(|code| subscription.failure(code))
+    described.await.map_err(|code| {
+        if code == Code::UnknownTopicOrPartition {
+            subscription.origin.note_missing_topic();
+        }
+        subscription.failure(code)
+    })
 }
 
 struct Member<'a> {
@@ -227,11 +238,7 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    async fn read(
-        &self,
-        rebalances: &mut mpsc::UnboundedReceiver<Rebalance>,
-        mut start: Vec<Position>,
-    ) -> Result<Infallible, Failure> {
+    async fn read(&self, rebalances: &mut mpsc::UnboundedReceiver<Rebalance>) -> Result<Infallible, Failure> {
         let Offsets {
             subscription,
             consumer,
@@ -243,6 +250,7 @@ impl Member<'_> {
             if Instant::now() >= next_commit {
                 self.commit().await?;
                 self.seek(self.progress.rewind()).await?;
+                self.release_holds().await?;
                 next_commit = Instant::now() + COMMIT_INTERVAL;
             }
             // A member without room has to poll nevertheless, or it would delay a rebalance. A pause
@@ -257,16 +265,14 @@ impl Member<'_> {
                     if std::mem::take(&mut is_paused) {
                         self.set_paused(false).await?;
                     }
-                    self.rebalance(rebalance, &mut start).await?;
+                    self.rebalance(rebalance).await?;
                 }
                 _ = room(), if is_paused => {
                     is_paused = false;
                     self.set_paused(false).await?;
                 }
-                received = consumer.recv() => match received.map(|record| self.delivery(&record)) {
-                    // An error means that the subscriber was dropped, which ends this task.
-                    Ok(Some(delivery)) => drop(self.deliveries.send(Ok(delivery)).await),
-                    Ok(None) => {}
+                received = consumer.recv() => match received {
+                    Ok(record) => self.deliver(record).await?,
                     Err(error) => self.judge(error).await?,
                 },
                 () = sleep_until(next_commit) => {}
@@ -274,7 +280,50 @@ impl Member<'_> {
         }
     }
 
-    /// None if the message is redelivered while a handler works on it.
+    async fn deliver(&self, record: BorrowedMessage<'_>) -> Result<(), Failure> {
+        let (partition, layout) = (record.partition(), record::layout(&record));
+        self.note_epoch(partition, native::record_epoch(&record)).await?;
+        if self.progress.needs_hold(partition, layout) {
+            let topic = &self.offsets.subscription.topic;
+            tracing::info!(
+                topic,
+                partition,
+                "partitions were added; waiting for the older messages of the others"
+            );
+            let time_ms = record.timestamp().to_millis().unwrap_or(0).max(0);
+            let until = self.offsets.older_than(time_ms, partition).await?;
+            self.progress
+                .hold((partition, record.offset()), Hold { layout, until });
+        }
+        let delivery = self.delivery(&record);
+        drop(record);
+        if let Some(delivery) = delivery {
+            // An error means that the subscriber was dropped, which ends this task.
+            drop(self.deliveries.send(Ok(delivery)).await);
+        }
+        Ok(())
+    }
+
+    async fn note_epoch(&self, partition: i32, epoch: i32) -> Result<(), Failure> {
+        if self.progress.is_new_epoch(partition, epoch) {
+            self.offsets.store_epoch(partition, epoch).await?;
+            self.progress.set_epoch(partition, epoch);
+        }
+        Ok(())
+    }
+
+    async fn release_holds(&self) -> Result<(), Failure> {
+        if !self.progress.has_hold() {
+            return Ok(());
+        }
+        let committed = self.offsets.committed().await?;
+        let is_reached = |(partition, offset): &Position| {
+            committed.get(partition).map_or(0, |known| known.cursor.offset) >= *offset
+        };
+        self.seek(self.progress.release(is_reached)).await
+    }
+
+    /// None if the message is redelivered while a handler works on it, or its partition is held.
     fn delivery(&self, record: &BorrowedMessage<'_>) -> Option<Delivery<KafkaReceipt>> {
         let (partition, offset) = (record.partition(), record.offset());
         let (receipt, from) = self.progress.deliver((partition, offset), record.payload_len())?;
@@ -299,25 +348,23 @@ impl Member<'_> {
                 .health
                 .failure()
                 .unwrap_or_else(|| self.offsets.subscription.failure(code))),
-            code @ (Code::AutoOffsetReset | Code::LogTruncation) => {
+            Code::AutoOffsetReset | Code::LogTruncation => {
                 // In a recreated topic the positions mean nothing.
                 self.check_topic().await?;
-                Err(self
-                    .offsets
-                    .stop(self.progress.positions(), code == Code::LogTruncation)
-                    .await)
+                Err(self.offsets.stop(self.progress.positions()).await)
             }
             code => Err(self.offsets.subscription.failure(code)),
         }
     }
 
-    async fn rebalance(&self, rebalance: Rebalance, start: &mut Vec<Position>) -> Result<(), Failure> {
+    async fn rebalance(&self, rebalance: Rebalance) -> Result<(), Failure> {
         let Offsets {
             subscription,
             consumer,
             ..
         } = self.offsets;
-        let answered = match rebalance {
+        let failure = |error| subscription.failure(code(error));
+        match rebalance {
             Rebalance::Assign(partitions) => {
                 // The group's offsets were fetched only for the partitions that this member knows.
                 if partitions
@@ -326,19 +373,23 @@ impl Member<'_> {
                 {
                     return Err(changed(&subscription.topic, "has new partitions"));
                 }
-                let positions = self.offsets.resume(&partitions, start).await?;
-                self.progress.assign(&positions);
-                consumer.assign(&subscription.list(&positions))
+                let mut cursors = self.offsets.resume(&partitions).await?;
+                self.progress.assign(&cursors);
+                consumer
+                    .assign(&subscription.list(&self.progress.positions()))
+                    .map_err(failure)?;
+                // The client validates the epoch of a seek, but not that of an assignment.
+                cursors.retain(|cursor| cursor.epoch != NO_EPOCH);
+                self.seek(cursors).await
             }
             Rebalance::Revoke => {
                 if !consumer.assignment_lost() {
                     self.hand_over().await;
                 }
                 self.progress.assign(&[]);
-                consumer.unassign()
+                consumer.unassign().map_err(failure)
             }
-        };
-        answered.map_err(|error| subscription.failure(code(error)))
+        }
     }
 
     async fn hand_over(&self) {
@@ -352,9 +403,13 @@ impl Member<'_> {
 
     /// Commits the acknowledged offsets, if there are new ones.
     async fn commit(&self) -> Result<(), Failure> {
-        for entry in self.offsets.consumer.position().unwrap_or_default().elements() {
-            if let Offset::Offset(offset) = entry.offset() {
-                self.progress.skip_to((entry.partition(), offset));
+        let list = self.offsets.consumer.position().unwrap_or_default();
+        let entries = list.elements().into_iter();
+        let positions: Vec<_> = entries.map(|entry| (entry.partition(), entry.offset())).collect();
+        for ((partition, offset), epoch) in positions.into_iter().zip(native::epochs(&list)) {
+            if let Offset::Offset(offset) = offset {
+                self.note_epoch(partition, epoch).await?;
+                self.progress.skip_to((partition, offset));
             }
         }
         let committed = self.offsets.checkpoint(self.progress.to_commit()).await?;
@@ -415,22 +470,27 @@ impl Member<'_> {
         }
     }
 
-    async fn seek(&self, positions: Vec<Position>) -> Result<(), Failure> {
+    /// The client reports an invalid position if the log has a later epoch before a cursor.
+    async fn seek(&self, cursors: Vec<Cursor>) -> Result<(), Failure> {
         let Offsets {
             subscription,
             consumer,
             ..
         } = self.offsets;
-        for (partition, offset) in positions {
-            let topic = subscription.topic.clone();
-            let sought = consumer.call(move |consumer, _| {
-                consumer
-                    .seek(&topic, partition, Offset::Offset(offset), REQUEST_TIMEOUT)
-                    .map_err(code)
-            });
-            sought.await.map_err(|code| subscription.failure(code))?;
+        if cursors.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let positions: Vec<Position> = cursors.iter().map(Cursor::position).collect();
+        let mut list = subscription.list(&positions);
+        native::set_epochs(&mut list, cursors.iter().map(|cursor| cursor.epoch));
+        let sought = consumer.call(move |consumer, _| {
+            let answers = consumer
+                .seek_partitions(list.clone(), REQUEST_TIMEOUT)
+                .map_err(code)?;
+            let entries = answers.elements();
+            entries.iter().try_for_each(|entry| entry.error().map_err(code))
+        });
+        sought.await.map_err(|code| subscription.failure(code))
     }
 
     async fn watch_topic(&self) -> Result<Infallible, Failure> {
@@ -447,6 +507,7 @@ impl Member<'_> {
             subscription,
             consumer,
             topic,
+            ..
         } = self.offsets;
         let current = describe(consumer, subscription).await?;
         if current.id != topic.id {

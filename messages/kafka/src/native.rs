@@ -2,7 +2,7 @@
 //!
 //! rdkafka has no call for a topic's id, which names the stored offsets. Its admin client drops the error of
 //! a denied `DescribeConfigs`, and never asks for a token. Its iterator of headers panics at a name that is
-//! not UTF-8, which any producer can send.
+//! not UTF-8, which any producer can send. It has neither leader epochs nor the partitioner.
 
 #![allow(unsafe_code)]
 
@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::{ptr, slice};
 
+use rdkafka::TopicPartitionList;
 use rdkafka::bindings as c;
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::RDKafkaErrorCode;
@@ -36,8 +37,9 @@ pub(crate) struct Description {
     /// Differs in a recreated topic, and in a mirror on another cluster.
     pub(crate) id: u128,
     pub(crate) partitions: i32,
-    /// The largest number of replicas of a partition.
-    pub(crate) replicas: usize,
+    /// The smallest and the largest number of replicas of a partition.
+    pub(crate) fewest_replicas: usize,
+    pub(crate) most_replicas: usize,
 }
 
 /// An object of librdkafka, with its destructor.
@@ -86,7 +88,8 @@ pub(crate) fn describe_topic(
         Ok(Description {
             id: (u128::from(high as u64) << 64) | u128::from(low as u64),
             partitions: partitions.len() as i32,
-            replicas: replicas.max().unwrap_or_default(),
+            fewest_replicas: replicas.clone().min().unwrap_or_default(),
+            most_replicas: replicas.max().unwrap_or_default(),
         })
     }
 }
@@ -158,6 +161,37 @@ pub(crate) fn headers<'a>(record: &'a BorrowedMessage<'_>) -> Vec<(&'a [u8], &'a
         }
     }
     headers
+}
+
+/// The epoch of the leader that has written a record.
+pub(crate) fn record_epoch(record: &BorrowedMessage<'_>) -> i32 {
+    // SAFETY: the record is a consumer's, and is alive.
+    unsafe { c::rd_kafka_message_leader_epoch(record.ptr()) }
+}
+
+/// The leader epochs of a list's entries, in their order.
+pub(crate) fn epochs(list: &TopicPartitionList) -> Vec<i32> {
+    // SAFETY: the list has `count` entries.
+    let epoch =
+        |index| unsafe { c::rd_kafka_topic_partition_get_leader_epoch((*list.ptr()).elems.add(index)) };
+    (0..list.count()).map(epoch).collect()
+}
+
+/// Sets the leader epochs of a list's entries, in their order.
+pub(crate) fn set_epochs(list: &mut TopicPartitionList, epochs: impl Iterator<Item = i32>) {
+    for (index, epoch) in (0..list.count()).zip(epochs) {
+        // SAFETY: the list has `count` entries, and nothing else refers to them.
+        unsafe { c::rd_kafka_topic_partition_set_leader_epoch((*list.ptr()).elems.add(index), epoch) }
+    }
+}
+
+/// The partition of a key, by the hash of Java's producers.
+pub(crate) fn partition_of(key: &str, partitions: i32) -> i32 {
+    let (none, bytes) = (ptr::null_mut(), key.as_ptr().cast());
+    // SAFETY: this partitioner reads only the key, and divides by a number that is not zero.
+    unsafe {
+        c::rd_kafka_msg_partitioner_murmur2(ptr::null(), bytes, key.len(), partitions.max(1), none, none)
+    }
 }
 
 /// Lets `send` send an admin request whose answer goes to the given queue, and waits for that answer.

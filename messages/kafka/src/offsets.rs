@@ -3,6 +3,10 @@
 //! The offset in the service's database has precedence over that of the consumer group. A group without any
 //! offsets follows the option `start`, and a partition that was added later begins at zero.
 //!
+//! A log that was truncated and has grown again has other records at the same offsets, with a later leader
+//! epoch. So the group's offsets and the database have the latest epoch that was read, and the broker
+//! validates the offset against it when a member resumes.
+//!
 //! When an offset is out of range, or the log was truncated, the member commits it with a *stop flag* as
 //! metadata, and leaves the group. The flag outlasts restarts, and a truncated log that grows past the offset
 //! again. No member joins a group with a flag, so the group becomes empty, and an operator can reset its
@@ -10,13 +14,12 @@
 //! choice counts.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
-use unanimo_messages::broker::{Failure, Start, error_chain, unread_messages_lost};
+use unanimo_messages::broker::{Failure, error_chain, unread_messages_lost};
 use unanimo_messages::{BoxError, OffsetStore};
 
 use crate::KafkaOptions;
@@ -24,10 +27,15 @@ use crate::client::{Client, REQUEST_TIMEOUT};
 use crate::failure::{code, is_rebalance, topic_failure};
 use crate::member::GroupConsumer;
 use crate::native::Description;
-use crate::progress::Position;
+use crate::progress::{Cursor, NO_EPOCH, Position};
+use crate::start::Origin;
 
 /// Begins the metadata of a stop flag. The cause follows.
 const STOP_FLAG: &str = "unanimo stopped: ";
+
+/// Begins the metadata of any other offset. The ids of the cluster and of the topic follow, and the epoch and
+/// the layout of its [`Cursor`].
+const NOTE: &str = "unanimo";
 
 /// The stored offset of a partition that waits for an operator. No stored range follows it.
 const STOPPED: i64 = -1;
@@ -40,9 +48,7 @@ pub(crate) struct Subscription {
     pub(crate) group: String,
     /// None if the offsets are only in Kafka.
     pub(crate) store: Option<OffsetStore>,
-    /// Whether this subscriber has seen offsets of its group. If they are missing afterwards, the broker has
-    /// lost them.
-    has_subscribed: AtomicBool,
+    pub(crate) origin: Origin,
     /// A loss whose stop flags are not committed yet.
     unflagged: Mutex<Option<Loss>>,
 }
@@ -60,7 +66,7 @@ impl Subscription {
             topic: topic.to_owned(),
             group: group.to_owned(),
             store,
-            has_subscribed: AtomicBool::new(false),
+            origin: Origin::default(),
             unflagged: Mutex::default(),
         }
     }
@@ -81,6 +87,20 @@ impl Subscription {
         topic_failure(code, &self.topic)
     }
 
+    /// The operator's command that moves the group. `partitions` is empty for all, or such as `:1,2`.
+    pub(crate) fn reset_command(&self, partitions: &str, target: &str) -> String {
+        let Self {
+            options,
+            topic,
+            group,
+            ..
+        } = self;
+        format!(
+            "kafka-consumer-groups.sh --bootstrap-server {} --group {group} --topic {topic}{partitions} --reset-offsets {target} --execute",
+            options.servers.replace(char::is_whitespace, "")
+        )
+    }
+
     fn unflagged(&self) -> MutexGuard<'_, Option<Loss>> {
         self.unflagged.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -91,62 +111,83 @@ pub(crate) struct Offsets<'a> {
     pub(crate) subscription: &'a Subscription,
     pub(crate) consumer: &'a Client<GroupConsumer>,
     pub(crate) topic: Description,
+    /// The id of the cluster.
+    pub(crate) cluster: String,
+}
+
+/// An offset of the group.
+#[derive(Clone, Copy)]
+pub(crate) struct Committed {
+    pub(crate) cursor: Cursor,
+    /// Whether it lacks a [`NOTE`], as if an operator or a mirror has set it.
+    is_foreign: bool,
 }
 
 impl Offsets<'_> {
     /// Refuses a subscription that is stopped, or could reprocess messages. Called before the member joins,
-    /// because each join causes a rebalance. Returns the first offsets of a new group, so that it also
+    /// because each join causes a rebalance. Chooses the first offsets of a new group, so that it also
     /// receives the messages that are published while it forms.
-    pub(crate) async fn check(&self) -> Result<Vec<Position>, Failure> {
+    pub(crate) async fn check(&self) -> Result<(), Failure> {
         if self.committed().await?.is_empty() {
-            return self.first_offsets().await;
+            return self.first_offsets().await.map(drop);
         }
         // While the database is unavailable, the member could not resume its partitions.
-        self.has_stored(0..1).await?;
-        Ok(Vec::new())
+        self.has_stored(0..1).await.map(drop)
     }
 
-    /// The offsets at which these partitions resume. `start` is the result of [`check`](Self::check), until
-    /// the group has offsets.
-    pub(crate) async fn resume(
-        &self,
-        partitions: &[i32],
-        start: &mut Vec<Position>,
-    ) -> Result<Vec<Position>, Failure> {
+    /// Where these partitions resume.
+    pub(crate) async fn resume(&self, partitions: &[i32]) -> Result<Vec<Cursor>, Failure> {
         let unflagged = self.subscription.unflagged().clone();
         if let Some(loss) = unflagged {
             return Err(self.flag(loss).await);
         }
         let mut committed = self.committed().await?;
-        if !committed.is_empty() {
-            start.clear();
-        } else {
-            if start.is_empty() {
-                *start = self.first_offsets().await?;
-            }
+        if committed.is_empty() {
             // Commits all partitions, or another member would take its own for added ones.
-            if self.commit(start, "").await? {
-                committed.extend(start.drain(..));
-            } else {
+            let first = self.first_offsets().await?.into_iter();
+            let first: Vec<Cursor> = first.map(|position| self.cursor(position)).collect();
+            if !self.commit_cursors(&first).await? {
                 // The group rebalances, so this assignment ends anyway.
                 return Ok(Vec::new());
             }
+            let own = |cursor: Cursor| {
+                (
+                    cursor.partition,
+                    Committed {
+                        cursor,
+                        is_foreign: false,
+                    },
+                )
+            };
+            committed.extend(first.into_iter().map(own));
         }
-        let mut positions = Vec::new();
+        let mut cursors = Vec::new();
         for &partition in partitions {
-            let offset = self
-                .resume_one(partition, committed.get(&partition).copied())
-                .await?;
-            positions.push((partition, offset));
+            let own = committed.get(&partition).copied();
+            let mut cursor = own.map_or(self.cursor((partition, 0)), |own| own.cursor);
+            if own.is_none() && !committed.is_empty() {
+                // The partition was added, so its first record waits.
+                cursor.layout = 0;
+            }
+            if let Some(store) = &self.subscription.store {
+                cursor = self.resume_stored(store, cursor, own).await?;
+            }
+            cursors.push(cursor);
         }
-        Ok(positions)
+        // Outlasts the topic, for `first_offsets`.
+        self.store(&self.subscription.topic, 0).await?;
+        Ok(cursors)
     }
 
-    async fn resume_one(&self, partition: i32, committed: Option<i64>) -> Result<i64, Failure> {
-        let Some(store) = &self.subscription.store else {
-            return Ok(committed.unwrap_or(0));
-        };
-        let log = self.log(partition);
+    /// Replaces the group's cursor by the stored one, or stores it if there is none.
+    async fn resume_stored(
+        &self,
+        store: &OffsetStore,
+        cursor: Cursor,
+        committed: Option<Committed>,
+    ) -> Result<Cursor, Failure> {
+        let partition = cursor.partition;
+        let (log, epochs) = (self.log(partition), self.epoch_log(partition));
         match (store.resume_at(&log).await.map_err(unavailable)?, committed) {
             // The flag has expired with the group's offsets.
             (Some(STOPPED), None) => {
@@ -159,36 +200,90 @@ impl Offsets<'_> {
                     .await)
             }
             (Some(STOPPED) | None, _) => {
-                let next = committed.unwrap_or(0);
-                store.reset(&log, next).await.map_err(unavailable)?;
-                Ok(next)
+                store
+                    .reset(&epochs, cursor.epoch.into())
+                    .await
+                    .map_err(unavailable)?;
+                store.reset(&log, cursor.offset).await.map_err(unavailable)?;
+                Ok(cursor)
             }
-            (Some(stored), _) => Ok(stored),
+            // A member that commits no epoch stores none either, so the stored one may be outdated.
+            (Some(offset), Some(Committed { is_foreign: true, .. })) => {
+                store.reset(&epochs, NO_EPOCH.into()).await.map_err(unavailable)?;
+                Ok(Cursor { offset, ..cursor })
+            }
+            (Some(offset), _) => {
+                let stored = store.resume_at(&epochs).await.map_err(unavailable)?;
+                let epoch = stored.and_then(|epoch| epoch.try_into().ok()).unwrap_or(NO_EPOCH);
+                Ok(Cursor {
+                    offset,
+                    epoch,
+                    ..cursor
+                })
+            }
         }
     }
 
-    /// Records that all messages before these offsets are acknowledged. Returns the offsets that the database
+    /// Stores the leader epoch of a partition's latest record, before any offset that covers this record.
+    pub(crate) async fn store_epoch(&self, partition: i32, epoch: i32) -> Result<(), Failure> {
+        self.store(&self.epoch_log(partition), epoch.into()).await
+    }
+
+    /// Raises a number in the service's database, if the subscription has one.
+    async fn store(&self, log: &str, number: i64) -> Result<(), Failure> {
+        match &self.subscription.store {
+            Some(store) if !store.checkpoint(log, number).await => {
+                Err(unavailable("a checkpoint has failed".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records that all messages before these cursors are acknowledged. Returns the cursors that the database
     /// and the group have stored.
-    pub(crate) async fn checkpoint(&self, mut offsets: Vec<Position>) -> Result<Vec<Position>, Failure> {
+    pub(crate) async fn checkpoint(&self, mut cursors: Vec<Cursor>) -> Result<Vec<Cursor>, Failure> {
         if let Some(store) = &self.subscription.store {
             let mut stored = 0;
             // Stops at the first failure, because the other partitions use the same database.
-            while let Some(&(partition, offset)) = offsets.get(stored)
-                && store.checkpoint(&self.log(partition), offset).await
+            while let Some(cursor) = cursors.get(stored)
+                && store.checkpoint(&self.log(cursor.partition), cursor.offset).await
             {
                 stored += 1;
             }
-            offsets.truncate(stored);
+            cursors.truncate(stored);
         }
-        if !self.commit(&offsets, "").await? {
-            offsets.clear();
+        if !self.commit_cursors(&cursors).await? {
+            cursors.clear();
+        }
+        Ok(cursors)
+    }
+
+    /// For each other partition, the offset after the records that are older than this time.
+    pub(crate) async fn older_than(&self, time_ms: i64, except: i32) -> Result<Vec<Position>, Failure> {
+        let mut offsets = Vec::new();
+        for partition in (0..self.topic.partitions).filter(|partition| *partition != except) {
+            // The end comes first, so that it includes no record that the search has missed.
+            let (_, end) = self.watermarks(partition).await?;
+            let query = self.subscription.list(&[(partition, time_ms)]);
+            let found = self.consumer.call(move |consumer, _| {
+                let list = consumer
+                    .offsets_for_times(query.clone(), REQUEST_TIMEOUT)
+                    .map_err(code)?;
+                let entries = list.elements();
+                let entry = entries.first().ok_or(Code::UnknownPartition)?;
+                entry.error().map_err(code).map(|()| entry.offset())
+            });
+            match found.await.map_err(|code| self.subscription.failure(code))? {
+                Offset::Offset(offset) => offsets.push((partition, offset)),
+                _ => offsets.push((partition, end)),
+            }
         }
         Ok(offsets)
     }
 
     /// Stops the subscription after the client has found one of these positions invalid. It does not say
     /// which.
-    pub(crate) async fn stop(&self, positions: Vec<Position>, is_truncation: bool) -> Failure {
+    pub(crate) async fn stop(&self, positions: Vec<Position>) -> Failure {
         let mut lost = Vec::new();
         for &(partition, next) in &positions {
             let cause = match self.watermarks(partition).await {
@@ -199,10 +294,9 @@ impl Offsets<'_> {
                 Ok((_, end)) if next > end => {
                     format!("partition {partition} was truncated to before offset {next}")
                 }
-                // The next membership finds the offset out of range again, but would not find a truncation
-                // again.
-                Err(failure) if !is_truncation => return failure,
-                _ => continue,
+                Ok(_) => continue,
+                // The next membership finds the position invalid again.
+                Err(failure) => return failure,
             };
             lost.push(((partition, next), cause));
         }
@@ -224,10 +318,8 @@ impl Offsets<'_> {
     /// Commits the stop flags of a loss. If that fails, the next assignment tries again.
     async fn flag(&self, loss: Loss) -> Failure {
         *self.subscription.unflagged() = Some(loss.clone());
-        match self
-            .commit(&loss.positions, &format!("{STOP_FLAG}{}", loss.cause))
-            .await
-        {
+        let flag = format!("{STOP_FLAG}{}", loss.cause);
+        match self.commit(&loss.positions, std::iter::repeat(flag)).await {
             Ok(true) => {
                 *self.subscription.unflagged() = None;
                 self.stopped(loss).await
@@ -239,13 +331,7 @@ impl Offsets<'_> {
 
     /// Hands flagged partitions over to the operator, and returns the failure with the command.
     async fn stopped(&self, loss: Loss) -> Failure {
-        let Subscription {
-            options,
-            topic,
-            group,
-            store,
-            ..
-        } = self.subscription;
+        let Subscription { topic, store, .. } = self.subscription;
         let mut partitions = Vec::new();
         for (partition, _) in loss.positions {
             if let Some(store) = store
@@ -255,11 +341,8 @@ impl Offsets<'_> {
             }
             partitions.push(partition.to_string());
         }
-        let command = format!(
-            "kafka-consumer-groups.sh --bootstrap-server {} --group {group} --topic {topic}:{} --reset-offsets --to-earliest --execute",
-            options.servers.replace(char::is_whitespace, ""),
-            partitions.join(",")
-        );
+        let partitions = format!(":{}", partitions.join(","));
+        let command = self.subscription.reset_command(&partitions, "--to-earliest");
         unread_messages_lost(topic, &loss.cause, &command)
     }
 
@@ -269,8 +352,48 @@ impl Offsets<'_> {
         format!("{}/{:032x}/{partition}", self.subscription.topic, self.topic.id)
     }
 
+    /// The name under which the database has a partition's leader epoch, in the place of an offset.
+    fn epoch_log(&self, partition: i32) -> String {
+        format!("{}/epoch", self.log(partition))
+    }
+
+    /// A cursor before which nothing is known to have been read.
+    fn cursor(&self, (partition, offset): Position) -> Cursor {
+        Cursor {
+            partition,
+            offset,
+            epoch: NO_EPOCH,
+            layout: self.topic.partitions,
+        }
+    }
+
+    /// Reads the metadata of an offset. None if a member has committed it for an earlier topic of this name,
+    /// before it noticed the change. A mirror copies the metadata, too, but translates the offset.
+    fn parse(&self, position: Position, metadata: &str) -> Option<Committed> {
+        let cursor = self.cursor(position);
+        if let [NOTE, cluster, id, epoch, layout] = metadata.split(' ').collect::<Vec<_>>()[..]
+            && cluster == self.cluster
+            && let (Ok(id), Ok(epoch), Ok(layout)) =
+                (u128::from_str_radix(id, 16), epoch.parse(), layout.parse())
+        {
+            let cursor = Cursor {
+                epoch,
+                layout,
+                ..cursor
+            };
+            return (id == self.topic.id).then_some(Committed {
+                cursor,
+                is_foreign: false,
+            });
+        }
+        Some(Committed {
+            cursor,
+            is_foreign: true,
+        })
+    }
+
     /// The group's offsets, by partition. Fails if one has a stop flag.
-    async fn committed(&self) -> Result<BTreeMap<i32, i64>, Failure> {
+    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, Committed>, Failure> {
         let all: Vec<Position> = (0..self.topic.partitions)
             .map(|partition| (partition, 0))
             .collect();
@@ -284,39 +407,51 @@ impl Offsets<'_> {
             {
                 entry.error().map_err(code)?;
                 if let Offset::Offset(offset) = entry.offset() {
-                    offsets.push((
-                        (entry.partition(), offset),
-                        entry.metadata().strip_prefix(STOP_FLAG).map(str::to_owned),
-                    ));
+                    offsets.push(((entry.partition(), offset), entry.metadata().to_owned()));
                 }
             }
             Ok(offsets)
         });
         let fetched = fetched.await.map_err(|code| self.subscription.failure(code))?;
-        self.subscription
-            .has_subscribed
-            .fetch_or(!fetched.is_empty(), Ordering::Relaxed);
-        if let Some(cause) = fetched.iter().find_map(|(_, cause)| cause.clone()) {
-            let positions = fetched
-                .iter()
-                .filter(|(_, cause)| cause.is_some())
-                .map(|(position, _)| *position)
-                .collect();
+        if !fetched.is_empty() {
+            self.subscription.origin.note_subscribed();
+        }
+        let flags = fetched
+            .iter()
+            .filter_map(|(position, metadata)| Some((*position, metadata.strip_prefix(STOP_FLAG)?)));
+        let (positions, causes): (Vec<Position>, Vec<&str>) = flags.unzip();
+        if let Some(cause) = causes.first().map(ToString::to_string) {
             return Err(self.stopped(Loss { positions, cause }).await);
         }
-        Ok(fetched.into_iter().map(|(position, _)| position).collect())
+        let parsed = fetched
+            .iter()
+            .filter_map(|(position, metadata)| self.parse(*position, metadata));
+        Ok(parsed
+            .map(|committed| (committed.cursor.partition, committed))
+            .collect())
     }
 
-    /// Commits offsets to the group. Returns false if it is rebalancing.
-    async fn commit(&self, offsets: &[Position], metadata: &str) -> Result<bool, Failure> {
+    async fn commit_cursors(&self, cursors: &[Cursor]) -> Result<bool, Failure> {
+        let (cluster, id) = (&self.cluster, self.topic.id);
+        let note =
+            |Cursor { epoch, layout, .. }: &Cursor| format!("{NOTE} {cluster} {id:032x} {epoch} {layout}");
+        let notes: Vec<String> = cursors.iter().map(note).collect();
+        let offsets: Vec<Position> = cursors.iter().map(Cursor::position).collect();
+        self.commit(&offsets, notes).await
+    }
+
+    /// Commits offsets to the group, each with its metadata. Returns false if it is rebalancing.
+    async fn commit(
+        &self,
+        offsets: &[Position],
+        metadata: impl IntoIterator<Item = String>,
+    ) -> Result<bool, Failure> {
         if offsets.is_empty() {
             return Ok(true);
         }
         let list = self.subscription.list(offsets);
-        if !metadata.is_empty() {
-            list.elements()
-                .iter_mut()
-                .for_each(|entry| entry.set_metadata(metadata));
+        for (mut entry, metadata) in list.elements().into_iter().zip(metadata) {
+            entry.set_metadata(metadata);
         }
         match self
             .consumer
@@ -324,7 +459,7 @@ impl Offsets<'_> {
             .await
         {
             Ok(()) => {
-                self.subscription.has_subscribed.store(true, Ordering::Relaxed);
+                self.subscription.origin.note_subscribed();
                 Ok(true)
             }
             Err(code) if is_rebalance(code) => Ok(false),
@@ -336,32 +471,21 @@ impl Offsets<'_> {
     /// offsets, which Kafka has removed.
     async fn first_offsets(&self) -> Result<Vec<Position>, Failure> {
         let Subscription {
-            options,
-            topic,
-            group,
-            has_subscribed,
-            ..
+            topic, store, origin, ..
         } = self.subscription;
         if self.has_stored(0..self.topic.partitions).await? {
             return Ok(Vec::new());
         }
-        let mut ends = Vec::new();
-        for partition in 0..self.topic.partitions {
-            ends.push((partition, self.watermarks(partition).await?));
+        if let Some(store) = store
+            && store.has(topic).await.map_err(unavailable)?
+        {
+            origin.note_subscribed();
         }
-        let has_messages = ends.iter().any(|(_, (first, next))| first < next);
-        let start = Start::choose(
-            options.start,
-            has_subscribed.load(Ordering::Relaxed),
-            has_messages,
-            topic,
-            group,
-        )?;
-        let offsets = ends.into_iter().map(|(partition, (first, next))| match start {
-            Start::First => (partition, first),
-            Start::Next => (partition, next),
-        });
-        Ok(offsets.collect())
+        let mut watermarks = Vec::new();
+        for partition in 0..self.topic.partitions {
+            watermarks.push(self.watermarks(partition).await?);
+        }
+        origin.choose(self.subscription, self.topic.id, &watermarks)
     }
 
     /// The first offset of a partition, and its end before any open transaction.

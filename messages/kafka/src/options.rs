@@ -35,7 +35,8 @@ pub struct KafkaOptions {
     /// Timeout of the brokers' confirmation of a message, clamped to between 10 s and 24 h. Default 30 s.
     pub confirm_timeout: Duration,
     /// Where to start if the topic already has messages, but neither the consumer group nor the service's
-    /// database has offsets. Default none: the subscription is refused.
+    /// database has offsets. Default none: the subscription is refused. [`Start::Next`] needs stored offsets,
+    /// because Kafka does not tell a new group from one whose offsets have expired.
     pub start: Option<Start>,
     /// Maximum unacknowledged deliveries. Their total size is limited to 32 MiB. Default 256.
     pub prefetch: usize,

@@ -8,6 +8,34 @@ use unanimo_messages::broker::{DeliveryGuard, OutstandingDeliveries};
 /// A partition, and an offset in it.
 pub(crate) type Position = (i32, i64);
 
+/// The epoch of a partition of which no record has been read.
+pub(crate) const NO_EPOCH: i32 = -1;
+
+/// A position, and what has been read before it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cursor {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    /// No record before the offset has a later leader epoch, unless the log was truncated.
+    pub(crate) epoch: i32,
+    /// The largest [layout](crate::layout) whose records need not wait.
+    pub(crate) layout: i32,
+}
+
+impl Cursor {
+    pub(crate) fn position(&self) -> Position {
+        (self.partition, self.offset)
+    }
+}
+
+/// A partition's wait at the first record of a new [layout](crate::layout).
+#[derive(Debug)]
+pub(crate) struct Hold {
+    pub(crate) layout: i32,
+    /// The offsets that the group has to commit first.
+    pub(crate) until: Vec<Position>,
+}
+
 /// The deliveries to a member of the group. Kafka stores a single offset for each partition, so an
 /// acknowledgement takes effect when all earlier messages of the partition are acknowledged.
 #[derive(Debug, Default)]
@@ -28,6 +56,11 @@ struct Partition {
     /// Whether no record has arrived since a seek. Until then the client reports its position from before the
     /// seek.
     is_seeking: bool,
+    /// As in a [`Cursor`].
+    epoch: i32,
+    layout: i32,
+    /// During a hold the client reads on, and its records are discarded.
+    hold: Option<Hold>,
 }
 
 /// The receipt of a delivery, for [`KafkaSubscriber`](crate::KafkaSubscriber).
@@ -50,30 +83,74 @@ impl KafkaReceipt {
 
 impl Progress {
     /// Replaces the assigned partitions.
-    pub(crate) fn assign(&self, positions: &[Position]) {
-        let start = |&(partition, next): &Position| {
-            (
-                partition,
-                Partition {
-                    open: BTreeSet::new(),
-                    next,
-                    committed: None,
-                    is_seeking: false,
-                },
-            )
+    pub(crate) fn assign(&self, cursors: &[Cursor]) {
+        let start = |cursor: &Cursor| {
+            let known = Partition {
+                open: BTreeSet::new(),
+                next: cursor.offset,
+                committed: None,
+                is_seeking: false,
+                epoch: cursor.epoch,
+                layout: cursor.layout,
+                hold: None,
+            };
+            (cursor.partition, known)
         };
-        *self.partitions() = positions.iter().map(start).collect();
+        *self.partitions() = cursors.iter().map(start).collect();
+    }
+
+    /// Whether this epoch is later than that of all records that have been read.
+    pub(crate) fn is_new_epoch(&self, partition: i32, epoch: i32) -> bool {
+        self.partitions()
+            .get(&partition)
+            .is_some_and(|known| known.epoch < epoch)
+    }
+
+    pub(crate) fn set_epoch(&self, partition: i32, epoch: i32) {
+        if let Some(known) = self.partitions().get_mut(&partition) {
+            known.epoch = epoch;
+        }
+    }
+
+    /// Whether a record with this layout has to begin a hold.
+    pub(crate) fn needs_hold(&self, partition: i32, layout: i32) -> bool {
+        let partitions = self.partitions();
+        partitions
+            .get(&partition)
+            .is_some_and(|known| known.hold.is_none() && known.layout < layout)
+    }
+
+    /// Delivers no record from this position on, until [`release`](Self::release).
+    pub(crate) fn hold(&self, (partition, offset): Position, hold: Hold) {
+        if let Some(known) = self.partitions().get_mut(&partition) {
+            (known.next, known.is_seeking, known.hold) = (offset, false, Some(hold));
+        }
+    }
+
+    pub(crate) fn has_hold(&self) -> bool {
+        self.partitions().values().any(|known| known.hold.is_some())
+    }
+
+    /// Ends the holds all of whose offsets the group has reached. The client has to seek to the result.
+    pub(crate) fn release(&self, is_reached: impl Fn(&Position) -> bool) -> Vec<Cursor> {
+        self.select(|_, known| {
+            let hold = known.hold.take_if(|hold| hold.until.iter().all(&is_reached))?;
+            (known.layout, known.is_seeking) = (hold.layout, true);
+            Some(known.next)
+        })
     }
 
     /// Records a delivery. Returns its receipt, and the offset after the previous record. None if the message
-    /// has a receipt already.
+    /// has a receipt already, or its partition is held.
     pub(crate) fn deliver(
         self: &Arc<Self>,
         (partition, offset): Position,
         bytes: usize,
     ) -> Option<(KafkaReceipt, i64)> {
         let mut partitions = self.partitions();
-        let known = partitions.get_mut(&partition)?;
+        let known = partitions
+            .get_mut(&partition)
+            .filter(|known| known.hold.is_none())?;
         let from = known.next.min(offset);
         known.open.insert(offset);
         (known.next, known.is_seeking) = (offset + 1, false);
@@ -93,7 +170,7 @@ impl Progress {
         if let Some(known) = self
             .partitions()
             .get_mut(&partition)
-            .filter(|known| !known.is_seeking)
+            .filter(|known| !known.is_seeking && known.hold.is_none())
         {
             known.next = known.next.max(offset);
         }
@@ -101,25 +178,29 @@ impl Progress {
 
     /// The offset from which the client reads each partition.
     pub(crate) fn positions(&self) -> Vec<Position> {
-        self.select(|_, known| Some(known.next))
+        let cursors = self.select(|_, known| Some(known.next));
+        cursors.iter().map(Cursor::position).collect()
     }
 
     /// The targets of the seeks after which no record has arrived.
-    pub(crate) fn seeks(&self) -> Vec<Position> {
+    pub(crate) fn seeks(&self) -> Vec<Cursor> {
         self.select(|_, known| known.is_seeking.then_some(known.next))
     }
 
     /// The offsets to commit, for the partitions where they differ from the committed ones.
-    pub(crate) fn to_commit(&self) -> Vec<Position> {
+    pub(crate) fn to_commit(&self) -> Vec<Cursor> {
         self.select(|_, known| {
             Some(*known.open.first().unwrap_or(&known.next))
                 .filter(|reached| Some(*reached) != known.committed)
         })
     }
 
-    pub(crate) fn record_committed(&self, offsets: &[Position]) {
+    pub(crate) fn record_committed(&self, cursors: &[Cursor]) {
         let mut partitions = self.partitions();
-        for (partition, offset) in offsets {
+        for Cursor {
+            partition, offset, ..
+        } in cursors
+        {
             if let Some(known) = partitions.get_mut(partition) {
                 known.committed = Some(*offset);
             }
@@ -128,7 +209,7 @@ impl Progress {
 
     /// Rewinds each partition to the first message whose receipt was dropped without an acknowledgement. The
     /// client has to seek there.
-    pub(crate) fn rewind(&self) -> Vec<Position> {
+    pub(crate) fn rewind(&self) -> Vec<Cursor> {
         self.select(|partition, known| {
             // `acknowledge` removes the offset from `open` before it drops the receipt, so an acknowledged
             // message never looks dropped.
@@ -143,16 +224,23 @@ impl Progress {
                 .iter()
                 .find(|offset| !outstanding.contains(&(partition, **offset)))?;
             known.open.retain(|offset| *offset < dropped);
-            (known.next, known.is_seeking) = (dropped, true);
+            (known.next, known.is_seeking, known.hold) = (dropped, true, None);
             Some(dropped)
         })
     }
 
-    fn select(&self, offset: impl Fn(i32, &mut Partition) -> Option<i64>) -> Vec<Position> {
+    fn select(&self, offset: impl Fn(i32, &mut Partition) -> Option<i64>) -> Vec<Cursor> {
         let mut partitions = self.partitions();
         partitions
             .iter_mut()
-            .filter_map(|(partition, known)| Some((*partition, offset(*partition, known)?)))
+            .filter_map(|(partition, known)| {
+                Some(Cursor {
+                    partition: *partition,
+                    offset: offset(*partition, known)?,
+                    epoch: known.epoch,
+                    layout: known.layout,
+                })
+            })
             .collect()
     }
 
@@ -165,11 +253,45 @@ impl Progress {
 mod tests {
     use super::*;
 
+    fn cursor(&(partition, offset): &Position) -> Cursor {
+        Cursor {
+            partition,
+            offset,
+            epoch: NO_EPOCH,
+            layout: 2,
+        }
+    }
+
+    fn positions(cursors: Vec<Cursor>) -> Vec<Position> {
+        cursors.iter().map(Cursor::position).collect()
+    }
+
     fn assigned(positions: &[Position]) -> Arc<Progress> {
         let progress = Arc::new(Progress::default());
-        progress.assign(positions);
-        progress.record_committed(positions);
+        let cursors: Vec<Cursor> = positions.iter().map(cursor).collect();
+        progress.assign(&cursors);
+        progress.record_committed(&cursors);
         progress
+    }
+
+    #[test]
+    fn a_held_partition_stays_at_its_record_until_the_others_have_caught_up() {
+        let progress = assigned(&[(0, 4)]);
+        assert!(!progress.needs_hold(0, 2) && progress.needs_hold(0, 3));
+        // A transaction's marker has the offset 4.
+        progress.hold(
+            (0, 5),
+            Hold {
+                layout: 3,
+                until: vec![(1, 7)],
+            },
+        );
+        assert!(progress.deliver((0, 6), 0).is_none());
+        progress.skip_to((0, 7));
+        assert_eq!(positions(progress.to_commit()), [(0, 5)]);
+        assert!(progress.release(|_| false).is_empty());
+        assert_eq!(positions(progress.release(|_| true)), [(0, 5)]);
+        assert!(!progress.needs_hold(0, 3) && progress.deliver((0, 5), 0).is_some());
     }
 
     #[test]
@@ -181,10 +303,10 @@ mod tests {
         six.0.acknowledge();
         assert!(progress.to_commit().is_empty());
         five.0.acknowledge();
-        assert_eq!(progress.to_commit(), [(0, 9)]);
+        assert_eq!(positions(progress.to_commit()), [(0, 9)]);
         nine.0.acknowledge();
         progress.skip_to((1, 3));
-        assert_eq!(progress.to_commit(), [(0, 10), (1, 3)]);
+        assert_eq!(positions(progress.to_commit()), [(0, 10), (1, 3)]);
         assert!(progress.rewind().is_empty());
     }
 
@@ -192,12 +314,12 @@ mod tests {
     fn an_outstanding_message_is_not_redelivered_after_a_rebalance() {
         let progress = assigned(&[(0, 7)]);
         let (receipt, _) = progress.deliver((0, 7), 0).unwrap();
-        progress.assign(&[(0, 7)]);
+        progress.assign(&[cursor(&(0, 7))]);
         assert!(progress.deliver((0, 7), 0).is_none());
         progress.deliver((0, 8), 0).unwrap().0.acknowledge();
-        assert_eq!(progress.to_commit(), [(0, 7)]);
+        assert_eq!(positions(progress.to_commit()), [(0, 7)]);
         receipt.acknowledge();
-        assert_eq!(progress.to_commit(), [(0, 9)]);
+        assert_eq!(positions(progress.to_commit()), [(0, 9)]);
     }
 
     #[test]
@@ -207,9 +329,9 @@ mod tests {
         drop(second);
         first.acknowledge();
         third.acknowledge();
-        assert_eq!(progress.rewind(), [(0, 2)]);
+        assert_eq!(positions(progress.rewind()), [(0, 2)]);
         progress.skip_to((0, 4));
-        assert_eq!(progress.to_commit(), [(0, 2)]);
+        assert_eq!(positions(progress.to_commit()), [(0, 2)]);
         assert!(progress.rewind().is_empty());
     }
 }

@@ -13,18 +13,17 @@ use rdkafka::producer::{FutureProducer, Producer as _};
 use unanimo_messages::broker::{Failure, Link, Session, TopicLinks};
 use unanimo_messages::{Message, PublishError, Publisher};
 
-use crate::client::{Client, Context};
+use crate::client::{Client, Context, REQUEST_TIMEOUT};
 use crate::failure::{code, topic_failure};
+use crate::layout::Layouts;
 use crate::topic::{check_name, check_settings};
 use crate::{KafkaOptions, native, record};
 
 const MIN_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-const PRODUCER: [(&str, &str); 6] = [
+const PRODUCER: [(&str, &str); 5] = [
     ("acks", "all"),
-    // Partitions by the same hash as Java's producers, which is not librdkafka's default.
-    ("partitioner", "murmur2"),
     // A relay sends the next message of a key after the confirmation of the previous one, so waiting for a
     // batch would only add latency.
     ("linger.ms", "0"),
@@ -33,7 +32,7 @@ const PRODUCER: [(&str, &str); 6] = [
     ("message.max.bytes", "100000000"),
     // 2 GiB are enough for the 256 messages that a relay sends at once.
     ("queue.buffering.max.kbytes", "2097152"),
-    // Notices new partitions.
+    // The producer that does not batch notices new partitions only in this way.
     ("topic.metadata.refresh.interval.ms", "60000"),
 ];
 
@@ -51,6 +50,7 @@ pub struct KafkaPublisher {
     options: KafkaOptions,
     batching: Link<Connection>,
     singly: Link<Connection>,
+    layouts: Layouts,
 }
 
 #[derive(Clone)]
@@ -107,12 +107,34 @@ impl Connection {
         let described = producer.health.guard(described).await?;
         let (description, settings) = described.map_err(|code| topic_failure(code, topic))?;
         producer.health.recover();
-        check_settings(topic, description.replicas, settings).map(|()| SafeTopic)
+        check_settings(topic, description, settings).map(|()| SafeTopic)
+    }
+
+    /// The number of a topic's partitions. The request also makes them known to the producer.
+    async fn partitions(&self, topic: &str) -> Result<i32, Failure> {
+        let name = topic.to_owned();
+        let counted = self.producer.call(move |producer, _| {
+            let metadata = producer
+                .client()
+                .fetch_metadata(Some(&name), REQUEST_TIMEOUT)
+                .map_err(code)?;
+            let found = metadata.topics().first().ok_or(Code::UnknownTopicOrPartition)?;
+            match found.error() {
+                Some(error) => Err(error.into()),
+                None => Ok(found.partitions().len() as i32),
+            }
+        });
+        self.producer.health.guard(counted).await?.map_err(|code| {
+            self.topics.forget(topic);
+            topic_failure(code, topic)
+        })
     }
 
     /// Returns the broker's verdict, unless the connection fails first.
-    async fn send(&self, message: &Message) -> Result<Result<(), Code>, Failure> {
-        let sending = self.producer.send(record::write(message), Duration::ZERO);
+    async fn send(&self, message: &Message, partitions: i32) -> Result<Result<(), Code>, Failure> {
+        let sending = self
+            .producer
+            .send(record::write(message, partitions), Duration::ZERO);
         let sent = self.producer.health.guard(sending).await?;
         Ok(sent.map(drop).map_err(|(error, _)| code(error)))
     }
@@ -125,6 +147,7 @@ impl KafkaPublisher {
             options,
             batching: Link::default(),
             singly: Link::default(),
+            layouts: Layouts::default(),
         }
     }
 
@@ -136,18 +159,20 @@ impl KafkaPublisher {
             .session(Connection::open(&self.options, BATCHING))
             .await?;
         connection.topics.session(topic, connection.check(topic)).await?;
-        let mut sent = connection.send(message).await?;
+        let partitions = self.layouts.get(topic, connection.partitions(topic)).await?;
+        let mut sent = connection.send(message, partitions).await?;
         if sent.is_err_and(|code| code == Code::InvalidDifferentRecord || refusal(code, topic).is_some()) {
             let singly = self
                 .singly
                 .session(Connection::open(&self.options, SINGLY))
                 .await?;
-            sent = singly.send(message).await?;
+            sent = singly.send(message, partitions).await?;
         }
         let Err(code) = sent else { return Ok(None) };
         refusal(code, topic).map(Some).ok_or_else(|| {
             // The topic may have been deleted, and its successor may have other settings.
             connection.topics.forget(topic);
+            self.layouts.forget(topic);
             topic_failure(code, topic)
         })
     }

@@ -12,13 +12,17 @@ use crate::native;
 
 const PREFIX: &str = "ce_";
 
-/// The record of a message. Its key selects the partition, so messages with the same key stay in order. A
-/// message with an empty key becomes a record without one, which the partitioner treats alike.
+/// The header with the record's [layout](crate::layout).
+const LAYOUT: &str = "unanimo-partitions";
+
+/// The record of a message. Its key selects one of the `partitions`, so messages with the same key stay in
+/// order. A message with an empty key becomes a record without one.
 ///
 /// The record's timestamp is the time of publishing, not that of the message, which may have waited in the
 /// outbox for days: Kafka deletes records by their timestamp.
-pub(crate) fn write(message: &Message) -> FutureRecord<'_, str, [u8]> {
-    let headers = message.headers(PREFIX).into_iter();
+pub(crate) fn write(message: &Message, partitions: i32) -> FutureRecord<'_, str, [u8]> {
+    let layout = (LAYOUT.to_owned(), partitions.to_string());
+    let headers = message.headers(PREFIX).into_iter().chain([layout]);
     let headers = headers.fold(OwnedHeaders::new(), |headers, (name, value)| {
         headers.insert(Header {
             key: &name,
@@ -28,9 +32,19 @@ pub(crate) fn write(message: &Message) -> FutureRecord<'_, str, [u8]> {
     FutureRecord {
         key: Some(message.key.as_str()).filter(|key| !key.is_empty()),
         ..FutureRecord::to(&message.topic)
+            .partition(native::partition_of(&message.key, partitions))
             .payload(&*message.payload)
             .headers(headers)
     }
+}
+
+/// The number of partitions among which a record's producer has chosen. Of another producer only a lower
+/// bound is known.
+pub(crate) fn layout(record: &BorrowedMessage<'_>) -> i32 {
+    let mut headers = native::headers(record).into_iter();
+    let header = headers.find(|(name, _)| *name == LAYOUT.as_bytes());
+    let stated = header.and_then(|(_, value)| str::from_utf8(value).ok()?.parse().ok());
+    stated.unwrap_or(record.partition() + 1)
 }
 
 /// Parses a record written by this library, or by another producer.
@@ -43,6 +57,7 @@ pub(crate) fn read(record: &BorrowedMessage<'_>) -> Result<Message, Unreadable> 
         id: None,
         headers: headers
             .iter()
+            .filter(|(name, _)| *name != LAYOUT.as_bytes())
             .map(|(name, value)| (text(name), text(value)))
             .collect(),
         payload: Bytes::copy_from_slice(record.payload().unwrap_or_default()),

@@ -6,6 +6,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 use unanimo_messages::broker::{Failure, refuse_setting, refuse_settings};
 
 use crate::failure::topic_failure;
+use crate::native::Description;
 
 /// Kafka's maximum length of a topic's name.
 const MAX_NAME: usize = 249;
@@ -42,7 +43,7 @@ pub(crate) fn check_id(topic: &str, id: u128) -> Result<(), Failure> {
 /// broker's answer.
 pub(crate) fn check_settings(
     topic: &str,
-    replicas: usize,
+    description: Description,
     settings: Result<HashMap<String, String>, Code>,
 ) -> Result<(), Failure> {
     let settings = match settings {
@@ -56,7 +57,7 @@ pub(crate) fn check_settings(
         }
         Err(code) => return Err(topic_failure(code, topic)),
     };
-    refuse_settings(unsafe_settings(replicas, &settings).map(|Rule { name, safe, loss, .. }| {
+    refuse_settings(unsafe_settings(description, &settings).map(|Rule { name, safe, loss, .. }| {
         let problem = format!(
             "the Kafka topic {topic} has {name}={}, so {loss}. Run kafka-configs.sh --alter --topic {topic} --add-config {name}={safe}",
             settings[name]
@@ -67,14 +68,15 @@ pub(crate) fn check_settings(
 
 struct Rule {
     name: &'static str,
-    /// Judges the setting's value, given the number of replicas.
-    is_unsafe: fn(&str, usize) -> bool,
+    /// Judges the setting's value, given the topic's replicas.
+    is_unsafe: fn(&str, Description) -> bool,
     loss: &'static str,
     safe: &'static str,
 }
 
-/// A topic with a single replica has no failover, so the last two settings do not matter to it.
-const RULES: [Rule; 4] = [
+/// A partition with a single replica has no failover, so the last two settings do not matter to it. It has no
+/// copy either, from which it could recover what it has not synced.
+const RULES: [Rule; 5] = [
     Rule {
         name: "cleanup.policy",
         is_unsafe: |value, _| value.contains("compact"),
@@ -88,24 +90,30 @@ const RULES: [Rule; 4] = [
         safe: "-1",
     },
     Rule {
+        name: "flush.messages",
+        is_unsafe: |value, topic| topic.fewest_replicas == 1 && value != "1",
+        loss: "a power failure loses confirmed messages of a partition with a single replica",
+        safe: "1",
+    },
+    Rule {
         name: "unclean.leader.election.enable",
-        is_unsafe: |value, replicas| replicas > 1 && value == "true",
+        is_unsafe: |value, topic| topic.most_replicas > 1 && value == "true",
         loss: "a replica that lacks confirmed messages may become the leader",
         safe: "false",
     },
     Rule {
         name: "min.insync.replicas",
-        is_unsafe: |value, replicas| replicas > 1 && value == "1",
+        is_unsafe: |value, topic| topic.most_replicas > 1 && value == "1",
         loss: "a message is confirmed when only one of its replicas has it",
         safe: "2",
     },
 ];
 
-fn unsafe_settings(replicas: usize, settings: &HashMap<String, String>) -> impl Iterator<Item = Rule> {
+fn unsafe_settings(topic: Description, settings: &HashMap<String, String>) -> impl Iterator<Item = Rule> {
     let applies = move |rule: &Rule| {
         settings
             .get(rule.name)
-            .is_some_and(|value| (rule.is_unsafe)(value, replicas))
+            .is_some_and(|value| (rule.is_unsafe)(value, topic))
     };
     RULES.into_iter().filter(applies)
 }

@@ -228,7 +228,15 @@ async fn debezium_replaces_the_relay() {
     broker
         .run_tool(
             "org.apache.kafka.tools.TopicCommand",
-            &["--create", "--topic", TOPIC, "--partitions", "4"],
+            &[
+                "--create",
+                "--topic",
+                TOPIC,
+                "--partitions",
+                "4",
+                "--config",
+                "flush.messages=1",
+            ],
         )
         .unwrap();
     let options = KafkaOptions::new(broker.address());

@@ -23,7 +23,8 @@ pub(crate) fn admin(address: &str) -> AdminClient<DefaultClientContext> {
     config(address).create().unwrap()
 }
 
-/// Creates a topic, and waits until each of its partitions has a leader.
+/// Creates a topic, and waits until each of its partitions has a leader. A single replica syncs each message,
+/// unless the settings say otherwise.
 pub(crate) async fn create_topic(
     address: &str,
     name: &str,
@@ -31,8 +32,12 @@ pub(crate) async fn create_topic(
     replicas: i32,
     settings: &[(&str, &str)],
 ) {
+    let mut config = settings.to_vec();
+    if replicas == 1 && settings.iter().all(|(name, _)| *name != "flush.messages") {
+        config.push(("flush.messages", "1"));
+    }
     let topic = NewTopic {
-        config: settings.to_vec(),
+        config,
         ..NewTopic::new(name, partitions, TopicReplication::Fixed(replicas))
     };
     let created = admin(address).create_topics([&topic], &AdminOptions::new()).await;

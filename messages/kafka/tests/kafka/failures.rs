@@ -4,15 +4,13 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use unanimo_broker_suite::outcomes::{assert_failure, outcome, publish, refusal, subscription_refusal};
-use unanimo_broker_suite::support::{message, number, receive};
+use unanimo_broker_suite::support::message;
 use unanimo_harness::PortBlock;
 use unanimo_messages::{Message, Publisher as _};
-use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, Start};
+use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 
 use crate::admin;
-use crate::server::{
-    SERVER, create_topic, options, publisher, set_topic, subscribe, until_committed, until_outcome,
-};
+use crate::server::{SERVER, create_topic, options, publisher, set_topic, subscribe, until_outcome};
 
 async fn refused_subscription(options: KafkaOptions, topic: &str) -> (bool, String) {
     subscription_refusal(subscribe(options, topic)).await
@@ -100,18 +98,15 @@ async fn a_subscription_that_would_lose_or_repeat_messages_is_refused() {
         refused_subscription(short, name).await,
         (true, "the option `redeliver_after`"),
     );
-    let publisher = publisher();
-    publish(&publisher, &message(name, "a", 1)).await;
-    let starting_at = |start| KafkaOptions { start, ..options() };
+    publish(&publisher(), &message(name, "a", 1)).await;
+    let undecided = KafkaOptions {
+        start: None,
+        ..options()
+    };
     assert_failure(
-        refused_subscription(starting_at(None), name).await,
+        refused_subscription(undecided, name).await,
         (true, "Set the option `start`"),
     );
-
-    let mut subscriber = subscribe(starting_at(Some(Start::Next)), name);
-    until_committed(name, 1).await;
-    publish(&publisher, &message(name, "a", 2)).await;
-    assert_eq!(number(&receive(&mut subscriber).await), 2);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Members of a consumer group that join, leave and die.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,13 +12,14 @@ use tokio::time::timeout;
 use unanimo_broker_suite::guarantees::{receive_nth, settle_in_order};
 use unanimo_broker_suite::outcomes::publish;
 use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
+use unanimo_harness::wait_until;
 use unanimo_messages::Subscriber as _;
-use unanimo_messages_kafka::{KafkaOptions, KafkaSubscriber};
+use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber};
 
 use crate::admin::{admin, until_led};
 use crate::server::{
     SERVER, create_filled_topic, create_topic, next_number, options, options_at, publisher, subscribe,
-    until_committed,
+    until_committed, until_outcome,
 };
 
 #[tokio::test]
@@ -144,17 +146,70 @@ async fn processes_share_a_topic_and_keep_the_order_of_each_key() {
     }
 }
 
+async fn grow(topic: &str, partitions: u8) {
+    let grown = admin(&SERVER.address())
+        .create_partitions(
+            [&NewPartitions::new(topic, partitions.into())],
+            &AdminOptions::new(),
+        )
+        .await;
+    grown.unwrap();
+    until_led(&SERVER.address(), topic, partitions.into()).await;
+}
+
 #[tokio::test]
 async fn a_running_subscriber_reads_an_added_partition() {
     create_filled_topic("grown", 1).await;
     let mut subscriber = subscribe(options(), "grown");
     settle_in_order(0..1, &mut subscriber).await;
-    let grown = admin(&SERVER.address())
-        .create_partitions([&NewPartitions::new("grown", 2)], &AdminOptions::new())
-        .await;
-    grown.unwrap();
-    until_led(&SERVER.address(), "grown", 2).await;
+    grow("grown", 2).await;
     // This key belongs to the second partition.
     publish(&publisher(), &message("grown", "abc", 1)).await;
     while next_number(&mut subscriber).await != 1 {}
+}
+
+/// Keys move to the added partitions, and between the old ones, while their earlier messages are unread.
+#[tokio::test]
+async fn added_partitions_keep_the_order_of_each_key() {
+    const KEYS: usize = 24;
+    let name = "regrouped";
+    create_topic(name, 2).await;
+    let first = subscribe(options(), name);
+    until_committed(name, 0).await;
+    first.close().await;
+
+    let rounds = Cell::new(0);
+    let publish_round = async |publisher: &KafkaPublisher| {
+        for key in 0..KEYS {
+            until_outcome(publisher, &message(name, &key.to_string(), rounds.get()), None).await;
+        }
+        rounds.update(|n| n + 1);
+    };
+    publish_round(&publisher()).await;
+    grow(name, 3).await;
+    let restarted = publisher();
+    publish_round(&restarted).await;
+    // This time the publisher keeps running.
+    grow(name, 4).await;
+    let admin = admin(&SERVER.address());
+    wait_until("a record in the last partition", async || {
+        publish_round(&restarted).await;
+        admin.inner().fetch_watermarks(name, 3, TIMEOUT).unwrap().1 > 0
+    })
+    .await;
+
+    let mut subscribers = [subscribe(options(), name), subscribe(options(), name)];
+    let mut next = HashMap::<String, usize>::new();
+    while next.values().sum::<usize>() < KEYS * rounds.get() {
+        let [one, other] = &mut subscribers;
+        let delivery = tokio::select! {
+            delivery = receive(one) => delivery,
+            delivery = receive(other) => delivery,
+        };
+        let key = delivery.message.as_ref().unwrap().key.clone();
+        let (number, next) = (number(&delivery), next.entry(key).or_insert(0));
+        assert!(number <= *next, "{number} came before {next}");
+        *next = (*next).max(number + 1);
+        one.acknowledge(vec![delivery.receipt]).await.unwrap();
+    }
 }

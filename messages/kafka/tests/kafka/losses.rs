@@ -17,7 +17,7 @@ use crate::server::{
 use crate::stored_offsets::create_schema;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_with_its_defaults_is_killed_and_loses_nothing() {
+async fn after_the_quick_start_messages_wait_until_the_topic_syncs_and_then_survive_a_kill() {
     let mut server = KafkaBroker::start(&fresh_folder(), &[]).unwrap();
     let topic = "quickstart-events";
     server
@@ -28,6 +28,10 @@ async fn a_server_with_its_defaults_is_killed_and_loses_nothing() {
         .unwrap();
     let mut options = KafkaOptions::new(server.address());
     let orders = Orders::send(topic, KafkaPublisher::new(options.clone())).await;
+    orders
+        .assert_waiting(&["--topic quickstart-events --add-config flush.messages=1"])
+        .await;
+    set_topic(&server.address(), topic, &[("flush.messages", "1")]).await;
     orders.until_confirmed().await;
     server.kill().unwrap();
     server.restart().unwrap();
@@ -144,4 +148,52 @@ async fn a_truncation_stops_the_subscriber_even_after_the_log_has_grown_again() 
     assert_eq!(until_stopped(&mut restarted).await, reason);
     run_remedy(&server, &reason).await;
     assert_eq!(next_number(&mut restarted).await, 10);
+}
+
+/// No member sees these logs while they are too short, so only their leader epochs reveal the truncation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_truncation_stops_a_subscriber_that_was_away_until_the_log_had_grown_again() {
+    let mut server = KafkaBroker::start(&fresh_folder(), &QUICK).unwrap();
+    let (address, database) = (server.address(), create_schema("regrown").await);
+    let subscribe = |topic: &str, group: &str| match topic.ends_with("stored") {
+        true => {
+            let offsets = Inbox::new(topic).offsets(database.clone());
+            KafkaSubscriber::with_offsets(options_at(&address), topic, group, offsets)
+        }
+        false => KafkaSubscriber::new(options_at(&address), topic, group),
+    };
+    let topics = ["regrown", "regrown-stored", "intact", "intact-stored"];
+    let publisher = KafkaPublisher::new(options_at(&address));
+    for topic in topics {
+        create_topic(&address, topic, 1, 1, &[]).await;
+        until_outcome(&publisher, &message(topic, "a", 0), None).await;
+        let mut subscriber = subscribe(topic, topic);
+        settle_in_order(0..1, &mut subscriber).await;
+        until_committed_at(&address, topic, 1).await;
+        subscriber.close().await;
+    }
+
+    server.kill().unwrap();
+    for topic in &topics[..2] {
+        let log = format!("data/{topic}-0/00000000000000000000.log");
+        fs::write(server.folder().join(log), "").unwrap();
+    }
+    server.restart().unwrap();
+    for topic in topics {
+        until_led(&address, topic, 1).await;
+        for n in 10..13 {
+            until_outcome(&publisher, &message(topic, "a", n), None).await;
+        }
+    }
+    for topic in &topics[2..] {
+        assert_eq!(next_number(&mut subscribe(topic, topic)).await, 10);
+    }
+    // The same power failure can take the group's offsets, but not those in the database.
+    for (topic, group) in [("regrown", "regrown"), ("regrown-stored", "without-offsets")] {
+        let mut subscriber = subscribe(topic, group);
+        let reason = until_stopped(&mut subscriber).await;
+        assert!(reason.contains("was truncated"), "{reason}");
+        run_remedy(&server, &reason).await;
+        assert_eq!(next_number(&mut subscriber).await, 10);
+    }
 }

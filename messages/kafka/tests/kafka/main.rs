@@ -10,4 +10,5 @@ mod groups;
 mod losses;
 mod secrets;
 mod server;
+mod starts;
 mod stored_offsets;

@@ -129,7 +129,7 @@ async fn a_partition_is_stored_under_the_id_of_its_topic() {
         .unwrap();
     let sql = service.database.connect().await.unwrap();
     let stored = sql
-        .query_one("select log from unanimo_inbox_offsets", &[])
+        .query_one("select log from unanimo_inbox_offsets where log like '%/0'", &[])
         .await
         .unwrap();
     assert_eq!(stored.get::<_, String>(0), format!("named/{}/0", hex::encode(id)));
