@@ -83,10 +83,8 @@ async fn a_branch_on_postgresql_sends_with_its_decision() {
     test(&world, &manager).await;
 }
 
-#[tokio::test]
-async fn a_branch_on_mariadb_sends_with_its_decision() {
-    let world = TestOutbox::mariadb("branch").await;
-    let mut options = MariaDbOptions::new(&world.url, &participant(&world));
+async fn xa_manager(world: &TestOutbox) -> impl ResourceManager {
+    let mut options = MariaDbOptions::new(&world.url, &participant(world));
     options.operation_timeout = TIMEOUT;
     let connect = || async { MariaDb::connect_with(options.clone()).await?.xa().await };
     let manager = connect_with_retry(connect).await.unwrap();
@@ -95,5 +93,31 @@ async fn a_branch_on_mariadb_sends_with_its_decision() {
         Ok(unanimo_mariadb::Vote::Yes)
     });
     manager.prepared().await.unwrap();
-    test(&world, &manager).await;
+    manager
+}
+
+#[tokio::test]
+async fn a_branch_on_mariadb_sends_with_its_decision() {
+    let world = TestOutbox::mariadb("branch").await;
+    test(&world, &xa_manager(&world).await).await;
+}
+
+/// Debezium would publish the rows that a branch writes to the binary log at its prepare, even if it aborts.
+#[tokio::test]
+async fn an_outbox_for_debezium_on_mariadb_refuses_branches() {
+    let page = include_str!("../../../../docs/guides/debezium.md");
+    let (_, block) = page.rsplit_once("```sql\n").unwrap();
+    let world = TestOutbox::mariadb("guarded_branch").await;
+    world
+        .connect()
+        .await
+        .run(block.split_once("```").unwrap().0)
+        .await;
+    world.commit("a1").await;
+    let refused = xa_manager(&world)
+        .await
+        .prepare(transaction(11), operation("a2"))
+        .await;
+    let refusal = format!("{refused:?}");
+    assert!(refusal.contains("use_the_relay"), "{refusal}");
 }
