@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type AbortBody, Aborted, Rejected, UnanimoError, UsageError } from "./errors.ts";
+import { stringify, verbatim } from "./json.ts";
 import { type Answer, backoffMs, Nodes } from "./nodes.ts";
 import { Scope } from "./scope.ts";
 import { clusterName, type Settings } from "./settings.ts";
@@ -113,6 +114,10 @@ export class Client implements Disposable {
 
   /** Returns the outcome of a key's latest attempt, or of a transaction. */
   async lookup(subject: { key: string } | { transaction: string }): Promise<Outcome> {
+    if ("key" in subject) checkKey(subject.key);
+    else if (typeof subject.transaction !== "string" || !subject.transaction) {
+      throw new UsageError("lookup has neither a key nor a transaction's id: give one of them as a string");
+    }
     const path =
       "key" in subject ? `?key=${encodeURIComponent(subject.key)}` : `/${encodeURIComponent(subject.transaction)}`;
     type Body = Decision | Extract<Outcome, { outcome: "undecided" | "unused" }>;
@@ -158,7 +163,8 @@ export class Client implements Disposable {
     let result: unknown;
     let thrown: ErrorOptions | undefined;
     try {
-      result = await scope.run(() => work({ id: transaction, add }));
+      // A query of an ORM starts when it is awaited, so that has to happen within the scope.
+      result = await scope.run(async () => await work({ id: transaction, add }));
       if (key !== undefined) result = toJson(result);
       scope.admit();
     } catch (cause) {
@@ -172,7 +178,7 @@ export class Client implements Disposable {
 
     let answer: Answer<Decision>;
     if (refusal) {
-      answer = await decide("abort", { calls, message: refusal.text, refusal: JSON.parse(refusal.value ?? "null") });
+      answer = await decide("abort", { calls, message: refusal.text, refusal: verbatim(refusal.value ?? "null") });
     } else if (thrown) {
       // No commit was sent, so the transaction aborts even if the cluster does not hear of it.
       const heard = await decide("abort", { calls }).catch(() => undefined);
@@ -203,17 +209,24 @@ function checkStart(key: string | undefined, timeoutMs: number): void {
         "make the calls directly, or start the second one in outside()",
     );
   }
-  if (key !== undefined && !/^[ -~]{1,128}$/.test(key)) {
-    throw new UsageError(`${JSON.stringify(key)} is no key: use 1 to 128 printable ASCII characters`);
-  }
+  if (key !== undefined) checkKey(key);
   if (!Number.isInteger(timeoutMs) || timeoutMs < 1 || timeoutMs > 600_000) {
     throw new UsageError(`timeoutMs is ${timeoutMs}: use a whole number from 1 to 600000`);
   }
 }
 
+/** As text, the `null` of a missing header would be one key for all callers. */
+function checkKey(key: unknown): void {
+  if (typeof key !== "string") {
+    throw new UsageError(`the key is ${key === null ? "null" : `of type ${typeof key}`}: use a string`);
+  }
+  if (!/^[ -~]{1,128}$/.test(key))
+    throw new UsageError("the key is malformed: use 1 to 128 printable ASCII characters");
+}
+
 /** Throws for a value that is no JSON while the transaction can still be aborted. */
 function toJson(value: unknown): unknown {
-  return JSON.parse(JSON.stringify(value) ?? "null");
+  return verbatim(stringify(value));
 }
 
 function listCalls(scope: Scope, failure: Failure | undefined): object[] {

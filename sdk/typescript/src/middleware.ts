@@ -1,7 +1,8 @@
 /** Serves calls of a transaction in Express. It needs only the types of `node:http`. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { describe, Refusal } from "./errors.ts";
+import { JoinError, Refusal, UsageError } from "./errors.ts";
+import { stringify } from "./json.ts";
 import { outside, Scope } from "./scope.ts";
 import { clusterName, type Settings } from "./settings.ts";
 import * as wire from "./wire.ts";
@@ -50,7 +51,7 @@ export function middleware(settings: Pick<Settings, "cluster"> = {}) {
  */
 export function errorHandler() {
   return (error: unknown, request: IncomingMessage, response: ServerResponse, next: Next): void => {
-    scopes.get(request)?.fail({ cause: "", text: `the handler has thrown: ${describe(error)}` });
+    scopes.get(request)?.fail({ cause: "", text: describeForCaller(error) });
     if (error instanceof Refusal && !response.headersSent) {
       const problem = { cause: "refused", effect: "abort", detail: error.message, refusal: error.value };
       sendProblem(response, error.status, problem);
@@ -58,6 +59,12 @@ export function errorHandler() {
       next(error);
     }
   };
+}
+
+/** The text of a foreign exception may hold data that the caller must not see. */
+function describeForCaller(error: unknown): string {
+  if (error instanceof JoinError || error instanceof UsageError) return error.message;
+  return `the handler has thrown ${error instanceof Error ? error.constructor.name : typeof error}: see the service's log`;
 }
 
 /** Removes the headers from all views of the request, so that a copy of them carries no context. */
@@ -116,5 +123,5 @@ function closeAndReport(scope: Scope, number: string): string[] {
 
 function sendProblem(response: ServerResponse, status: 400 | 409, fields: object): void {
   response.writeHead(status, { "content-type": "application/problem+json" });
-  response.end(JSON.stringify({ status, title: response.statusMessage, ...fields }));
+  response.end(stringify({ status, title: response.statusMessage, ...fields }));
 }

@@ -2,6 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import mysql from "mysql2/promise";
+import { UsageError } from "./errors.ts";
 import { outside, Scope } from "./scope.ts";
 import { checkOwner, checkParticipant, type Dialect, Lease } from "./sql/lease.ts";
 import { type Message, sendArguments } from "./sql/message.ts";
@@ -29,6 +30,10 @@ const XA_FORMAT = 30062;
  */
 export function createPool({ participant, ...options }: PoolOptions): Pool {
   checkParticipant(participant);
+  // The driver's own error has the whole URL, with its password.
+  if (options.uri && !URL.canParse(options.uri)) {
+    throw new UsageError("the uri is malformed: write mysql://USER:PASSWORD@HOST:PORT/DATABASE, percent-encoded");
+  }
   const pool = mysql.createPool(options);
 
   async function getConnection(): Promise<mysql.PoolConnection> {

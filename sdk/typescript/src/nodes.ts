@@ -3,7 +3,7 @@
  * caller's time is up. It pins the cluster's identity.
  */
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 import { join } from "node:path";
@@ -11,6 +11,7 @@ import type { Duplex } from "node:stream";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, Rejected, type Subject, Unknown, UsageError } from "./errors.ts";
+import { parse, stringify } from "./json.ts";
 import { type Address, route, type Settings } from "./settings.ts";
 
 const IDENTITY = "unanimo-cluster-identity";
@@ -54,11 +55,13 @@ class CertificateAgent extends https.Agent {
   }
 
   #read() {
+    const remedy = "UNANIMO_CERTIFICATES has to name a folder with ca.crt, tls.crt and tls.key";
+    // The value may be the content of a key, which the error of a read would repeat.
+    if (!existsSync(this.#folder)) throw new UsageError(`the folder of the certificates does not exist: ${remedy}`);
     try {
       const read = (name: string) => readFileSync(join(this.#folder, name));
       return { ca: read("ca.crt"), cert: read("tls.crt"), key: read("tls.key") };
     } catch (cause) {
-      const remedy = "UNANIMO_CERTIFICATES has to name a folder with ca.crt, tls.crt and tls.key";
       throw new UsageError(`${describe(cause)}: ${remedy}`, { cause });
     }
   }
@@ -90,7 +93,7 @@ export class Nodes {
 
   async send<T>(request: NodeRequest): Promise<Answer<T>> {
     const expiry = performance.now() + request.timeoutMs;
-    const payload = request.body && JSON.stringify(request.body);
+    const payload = request.body && stringify(request.body);
     let inDoubt = false;
     for (let tries = 0; ; tries++) {
       const index = this.#preferred;
@@ -101,7 +104,7 @@ export class Nodes {
       try {
         const response = await this.#exchange(address, request, payload, Math.ceil(waitMs));
         const body = await text(response);
-        if (response.statusCode === 200) return this.#accept(response, JSON.parse(body) as T);
+        if (response.statusCode === 200) return this.#accept(response, parse(body) as T);
         status = response.statusCode ?? 0;
         problem = parseProblem(response, body);
       } catch (error) {

@@ -16,6 +16,9 @@ type ConnectCallback = (error: Error | undefined, client: pg.PoolClient | undefi
 type Query = string | { text?: string; values?: unknown; submit?: unknown; callback?: Callback };
 type Send = (...args: unknown[]) => Promise<pg.QueryResult>;
 
+/** The classes of SQLSTATE with which the prepare itself fails. */
+const PREPARE_ERRORS = /^(08|0A|25|34|40|5)/;
+
 /** By client: the driver's own `query`, and the lease while a scope has the client. */
 const originals = new WeakMap<pg.PoolClient, Send>();
 const leases = new WeakMap<pg.PoolClient, Lease>();
@@ -181,6 +184,10 @@ class Postgres implements Dialect {
       default:
         return undefined;
     }
+  }
+
+  deferredCheck(error: unknown): string | undefined {
+    return error instanceof pg.DatabaseError && !PREPARE_ERRORS.test(error.code ?? "") ? error.code : undefined;
   }
 
   emptyResult(command: string): pg.QueryResult {

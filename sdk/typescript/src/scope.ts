@@ -7,6 +7,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { JoinError, Refusal } from "./errors.ts";
+import { stringify } from "./json.ts";
 import { CALL, CONTEXT, type Context, type Failure, formatContext, MAX_DEPTH, PATH } from "./wire.ts";
 
 /** An HTTP call. Its status is 0 until the whole reply is there. */
@@ -170,10 +171,20 @@ export class Scope {
   }
 }
 
-/** Runs `work` without the surrounding transaction. What it writes stays, even if that transaction aborts. */
-export function outside<T>(work: () => T): T {
-  return storage.run(undefined, work);
+/**
+ * Runs `work` without the surrounding transaction. What it writes stays, even if that transaction aborts. If it returns
+ * a query that starts when it is awaited, that starts here, and its promise is returned.
+ */
+export function outside<T>(work: () => T): Started<T> {
+  return storage.run(undefined, () => {
+    const result = work();
+    const then = (result as Partial<PromiseLike<unknown>> | null | undefined)?.then;
+    const isLazy = typeof then === "function" && then !== Promise.prototype.then;
+    return (isLazy ? new Promise((resolve, reject) => then.call(result, resolve, reject)) : result) as Started<T>;
+  });
 }
+
+type Started<T> = T extends PromiseLike<infer Value> ? Promise<Value> : T;
 
 /** Says that this handler changes nothing. Otherwise one that neither joins nor calls aborts the transaction. */
 export function readOnly(): void {
@@ -183,7 +194,16 @@ export function readOnly(): void {
 
 /** Aborts the transaction for a reason of the business. The initiator gets `value` in `Aborted.refusal`. */
 export function refuse(value: unknown, message?: string): never {
-  const json = JSON.stringify(value);
+  let json: string | undefined;
+  try {
+    json = value === undefined ? undefined : stringify(value);
+  } catch (error) {
+    Scope.current()?.fail({
+      cause: "",
+      text: "the value of a refusal cannot be written as JSON: see the service's log",
+    });
+    throw error;
+  }
   const text = message ?? json ?? "refused";
   Scope.current()?.refuse(json, text);
   throw new Refusal(value, text);

@@ -1,4 +1,7 @@
-/** Reads and checks the settings. An argument wins over its variable. */
+/**
+ * Reads and checks the settings. An argument wins over its variable. No error repeats a malformed value, which may be a
+ * secret in the wrong place.
+ */
 
 import { BlockList, isIPv6 } from "node:net";
 import { UsageError } from "./errors.ts";
@@ -29,7 +32,9 @@ LOOPBACK.addSubnet("127.0.0.0", 8);
 LOOPBACK.addAddress("::1", "ipv6");
 
 export function clusterName(settings: Pick<Settings, "cluster">): string {
-  return settings.cluster || process.env.UNANIMO_CLUSTER || "dev";
+  const name = settings.cluster || process.env.UNANIMO_CLUSTER || "dev";
+  if (/^[\w.-]+$/.test(name)) return name;
+  throw new UsageError("the cluster's name is malformed: use letters, digits and ._- in UNANIMO_CLUSTER");
 }
 
 export function route(settings: Settings): Route {
@@ -46,18 +51,20 @@ export function route(settings: Settings): Route {
   return { addresses, certificates };
 }
 
-function parseAddress(text: string): Address {
+function parseAddress(text: string, index: number): Address {
   const [, bracketed, name, port] = /^(?:\[([\da-f:.]+)\]|([\w.-]+)):(\d{1,5})$/i.exec(text.trim()) ?? [];
   const host = bracketed ?? name;
   if (!host || Number(port) < 1 || Number(port) > 65535) {
-    throw new UsageError(`${JSON.stringify(text)} is no address of a coordinator: write host:port`);
+    throw new UsageError(
+      `the address of coordinator ${index + 1} is malformed: write host:port in UNANIMO_COORDINATORS`,
+    );
   }
   return { host, port: Number(port) };
 }
 
 function parseFlag(variable: string): boolean {
   const value = process.env[variable] || "false";
-  if (value !== "true" && value !== "false") throw new UsageError(`${variable} is ${value}: write true or false`);
+  if (value !== "true" && value !== "false") throw new UsageError(`${variable} is malformed: write true or false`);
   return value === "true";
 }
 

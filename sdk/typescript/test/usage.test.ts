@@ -2,7 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { inspect } from "node:util";
 import { drizzle } from "../src/drizzle/pg.ts";
+import { Client, middleware, UsageError } from "../src/index.ts";
+import { createPool } from "../src/mysql2.ts";
 import { Pool } from "../src/pg.ts";
 import { withPool } from "../src/prisma.ts";
 import { route } from "../src/settings.ts";
@@ -29,4 +32,28 @@ test("caches and commit hooks are refused", () => {
   const pool = new Pool({ participant: "stock" });
   assert.throws(() => drizzle(pool, { cache: {} as never }), /cache/);
   assert.throws(() => withPool(pool, { contract: {}, middleware: [{ activityFinalized() {} }] }), /outbox/);
+});
+
+test("no error repeats a value that may be a secret", async (t) => {
+  const url = "https://ann:hunter2@127.0.0.1:7101";
+  const pem = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----";
+  const mistakes = {
+    coordinators: () => new Client({ coordinators: url }),
+    cluster: () => middleware({ cluster: url }),
+    certificates: () => new Client({ certificates: pem }),
+    participant: () => new Pool({ participant: url }),
+    uri: () => createPool({ participant: "stock", uri: "mysql://ann:hunter2@127.0.0.1:port/shop" }),
+    key: () => new Client().submit({}, { key: pem }),
+    flag() {
+      process.env.UNANIMO_ALLOW_PLAIN_TEXT = url;
+      t.after(() => delete process.env.UNANIMO_ALLOW_PLAIN_TEXT);
+      return new Client();
+    },
+  };
+  const careless = [];
+  for (const [name, mistake] of Object.entries<() => unknown>(mistakes)) {
+    const error = await Promise.try(mistake).catch((error: unknown) => error);
+    if (!(error instanceof UsageError) || inspect(error).includes("hunter2")) careless.push(name);
+  }
+  assert.deepEqual(careless, []);
 });

@@ -29,6 +29,8 @@ export interface Dialect {
   /** Closes the connection, whose state is unknown. */
   discard(): void;
   diagnose(error: unknown): "busy" | "read only" | "ending" | "no routines" | "not preparable" | undefined;
+  /** The code of a prepare's error, if a deferred constraint or trigger has raised it. Its text may quote rows. */
+  deferredCheck?(error: unknown): string | undefined;
   /** What the driver would return for a statement that the lease has replaced. */
   emptyResult(command: string): unknown;
 }
@@ -51,7 +53,7 @@ const REMEDIES = {
 
 export function checkParticipant(name: string): string {
   if (typeof name === "string" && /^[\w.-]+$/.test(name)) return name;
-  throw new UsageError(`${JSON.stringify(name)} is no participant: use the name of this database's agent`);
+  throw new UsageError("the pool has no participant, or a malformed one: use the name of this database's agent");
 }
 
 /** A connection that was checked out without a scope may be in a local transaction, so no scope can use it. */
@@ -242,7 +244,9 @@ export class Lease implements OpenBranch {
     const { participant } = this;
     const diagnosis = this.#dialect.diagnose(cause);
     const remedy = diagnosis === "no routines" || diagnosis === "not preparable" ? `${REMEDIES[diagnosis]}: ` : "";
-    const text = `${participant} could not ${verb}: ${remedy}${describe(cause)}`;
+    const code = verb === "prepare" && this.#dialect.deferredCheck?.(cause);
+    const detail = code ? `a deferred constraint or trigger has failed with ${code}` : describe(cause);
+    const text = `${participant} could not ${verb}: ${remedy}${detail}`;
     return this.#scope.error({ cause: diagnosis === "busy" ? "busy" : "failed", participant, text }, { cause });
   }
 
