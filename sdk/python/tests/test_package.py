@@ -3,8 +3,13 @@
 import socket
 import subprocess
 import sys
+import threading
+import traceback
+from decimal import Decimal
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
@@ -26,6 +31,43 @@ ROOT = Path(__file__).parent.parent
 def test_a_bad_setting_names_its_remedy(settings: dict[str, Any], remedy: str) -> None:
     with pytest.raises(unanimo.UsageError, match=remedy):
         unanimo.Client(**settings)
+
+
+@pytest.mark.parametrize("setting", ["cluster", "coordinators", "certificates", "allow_plain_text"])
+@pytest.mark.parametrize("value", ["https://ann:hunter2@127.0.0.1:7101", "-----BEGIN PRIVATE KEY-----\nhunter2"])
+def test_no_error_repeats_a_value_that_may_be_a_secret(
+    monkeypatch: pytest.MonkeyPatch, setting: str, value: str
+) -> None:
+    monkeypatch.setenv(f"UNANIMO_{setting.upper()}", value)
+    with pytest.raises(unanimo.UsageError) as error:
+        unanimo.Client()
+    assert "hunter2" not in "".join(traceback.format_exception(error.value))
+
+
+@pytest.mark.parametrize("key", ["", "hunter2\n", True, 1.5, b"", [], {}, (None,), uuid4, object()])
+def test_a_key_is_a_string_an_integer_or_a_uuid(key: Any) -> None:
+    with pytest.raises(unanimo.UsageError) as error:
+        unanimo.transaction(key=key)
+    assert "hunter2" not in str(error.value)
+
+
+def test_numbers_arrive_with_their_digits() -> None:
+    numbers = "[9007199254740993, 0.12345678901234567890, 9007199254740993.0, 1e400, 1e-400, 0.1, 1.10]"
+
+    class Node(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(f'{{"outcome":"committed","transaction":"t","results":{{}},"result":{numbers}}}'.encode())
+
+    with HTTPServer(("127.0.0.1", 0), Node) as node:
+        threading.Thread(target=node.serve_forever, args=[0.01], daemon=True).start()
+        client = unanimo.Client(coordinators=f"127.0.0.1:{node.server_port}")
+        state = unanimo.lookup(key="a", timeout=120, client=client)
+        node.shutdown()
+    assert isinstance(state, unanimo.Committed)
+    exact = map(Decimal, ["0.12345678901234567890", "9007199254740993.0", "1e400", "1e-400"])
+    assert state.result == [9007199254740993, *exact, 0.1, 1.1]
 
 
 def test_a_silent_node_leaves_the_outcome_unknown() -> None:

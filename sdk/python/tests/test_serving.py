@@ -13,6 +13,7 @@ import httpx
 import httpx2
 import pytest
 from fastapi import Depends, FastAPI
+from sqlalchemy.orm import Session
 
 import unanimo
 from unanimo._wire import Context
@@ -160,3 +161,30 @@ def test_a_reply_beyond_the_limit_aborts() -> None:
     transport = httpx.WSGITransport(unanimo.WSGIMiddleware(app, cluster="shop"))
     response = httpx.Client(transport=transport).post("http://127.0.0.1/", headers=HEADERS)
     assert reports(response) == [";failed;refused;3"]
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        LookupError("hunter2"),
+        unanimo.Unknown("NO_ANSWER", "the time is up", key="hunter2", transaction=None),
+        unanimo.Aborted("t", "refused", "hunter2", may_pass=False, final=True, participant=None, refusal=None),
+    ],
+)
+def test_a_report_has_only_the_class_of_an_exception(serve: Serve, error: Exception) -> None:
+    def handler() -> None:
+        raise error
+
+    report = serve(handler, HEADERS).headers["unanimo-branch"]
+    assert type(error).__name__ in report
+    assert "hunter2" not in report
+
+
+def test_a_report_does_not_repeat_a_malformed_participant(serve: Serve) -> None:
+    def handler() -> None:
+        with unanimo.sqlalchemy(Session, "postgres://ann:hunter2@127.0.0.1/shop"):
+            pass
+
+    report = serve(handler, HEADERS).headers["unanimo-branch"]
+    assert "participant" in report
+    assert "hunter2" not in report

@@ -9,6 +9,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 from functools import cache
 from http import HTTPStatus
 from http.client import HTTPException
@@ -130,10 +131,16 @@ class Client:
 def _object(text: bytes) -> Answer:
     """A proxy's reply may be anything."""
     try:
-        value = json.loads(text)
-    except ValueError:
+        value = json.loads(text, parse_float=_fraction)
+    except ValueError, ArithmeticError:
         return {}
     return value if isinstance(value, dict) else {}
+
+
+def _fraction(text: str) -> float | Decimal:
+    """A `Decimal` where a `float` would lose digits."""
+    exact, rounded = Decimal(text), float(text)
+    return rounded if Decimal(repr(rounded)) == exact else exact
 
 
 @cache
@@ -151,9 +158,12 @@ def backoff() -> Iterator[float]:
 
 
 def parse_key(key: Key) -> str:
+    # The text of another value, such as a function that was not called, could be one key for all callers.
+    if isinstance(key, bool) or not isinstance(key, str | int | UUID):
+        raise UsageError(f"the key is of type {type(key).__name__}: use a str, an int or a UUID")
     text = str(key)
     if not (1 <= len(text) <= 128 and text.isascii() and text.isprintable()):
-        raise UsageError(f"{text!r} is not a key: use 1 to 128 printable ASCII characters")
+        raise UsageError("the key is malformed: use 1 to 128 printable ASCII characters")
     return text
 
 

@@ -19,7 +19,7 @@ _STRAY_WRITE = "a write outside of the joined transaction was refused: move it i
 _FOREIGN = "code outside of the transaction has used the connection of an open block: give that code another one"
 _ESCAPE = (
     "this SQL could commit by itself: do not make a transaction writable, chain it, or end it among other statements, "
-    "and run CALL and DO in a block"
+    "and keep CALL and DO out of pipelines"
 )
 
 

@@ -4,13 +4,19 @@ psycopg describes each exchange as a generator, which a connection drives with o
 such generators, too, so both kinds of connection share them.
 
 Within a scope the guard makes every SQL transaction but the joined one read-only: `BEGIN` gets `READ ONLY`, and a
-connection in autocommit gets `default_transaction_read_only` until its next statement outside of a scope. That also
-catches a flush after the prepare, so the connection is left idle instead of in a read-only transaction. SQL that
-could undo this is refused by its text.
+statement in autocommit gets a read-only transaction of its own. That also catches a flush after the prepare, so the
+connection is left idle instead of in a read-only transaction. SQL that could undo this is refused by its text. The
+guard changes no setting of the session, which behind a pooler would reach other clients.
 """
 
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    suppress,
+)
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, overload
@@ -27,6 +33,8 @@ from ._scope import Block, current
 type AnyConnection = BaseConnection[Any]
 
 _CONFLICTS = ("55P03", "40P01", "40001")
+# The classes of SQLSTATE with which the prepare itself fails.
+_PREPARE_ERRORS = ("08", "0A", "25", "34", "40", "5")
 _OPEN = (TransactionStatus.INTRANS, TransactionStatus.INERROR, TransactionStatus.ACTIVE)
 
 
@@ -42,7 +50,10 @@ class _Mode(Enum):
 class _State:
     mode: _Mode = _Mode.LOCAL
     block: Block | None = None
-    changed_default: bool = False
+    # The guard has begun an SQL transaction for one statement, and has to end it.
+    must_end: bool = False
+    # The guard has made the implicit transaction of a pipeline read-only, which lasts until the next sync.
+    must_sync: bool = False
 
 
 def _state(connection: AnyConnection) -> _State:
@@ -142,7 +153,7 @@ def _join(connection: AnyConnection, block: Block) -> PQGen[str]:
         # Reads before the block have left a read-only transaction. A rollback would undo its settings.
         yield from connection._commit_gen()
         _state(connection).mode = _Mode.JOINED
-        return (yield from _execute(connection, _begin_writing(connection) + b"; " + join.as_bytes(connection)))
+        return (yield from _execute(connection, _plain_begin(connection) + b"; " + join.as_bytes(connection)))
     except errors.UndefinedFunction as error:
         raise block.fail(_guards.NO_AGENT) from error
     except Error as error:
@@ -162,6 +173,9 @@ def _prepare(connection: AnyConnection, block: Block, name: str) -> PQGen[None]:
         remedy = "keep NOTIFY, LISTEN, temporary tables and holdable cursors out of the block"
         raise block.fail(f"{error.diag.message_primary}: {remedy}") from error
     except Error as error:
+        if error.sqlstate and not error.sqlstate.startswith(_PREPARE_ERRORS):
+            # Its text may quote rows, which the caller must not see.
+            raise block.fail(f"a deferred constraint or trigger has failed with {error.sqlstate}") from error
         raise _failure(block, error) from error
     block.prepared(name.rpartition("/")[2])
 
@@ -212,11 +226,6 @@ _plain_wait = Connection.wait
 _plain_async_wait = AsyncConnection.wait
 
 
-def _begin_writing(connection: AnyConnection) -> bytes:
-    overrule = _state(connection).changed_default and connection.read_only is None
-    return _plain_begin(connection) + (b" READ WRITE" if overrule else b"")
-
-
 def _note_begin(state: _State) -> bool:
     restricted = _guards.restricted(state.block)
     state.mode = _Mode.READ_ONLY if restricted else _Mode.LOCAL
@@ -224,40 +233,65 @@ def _note_begin(state: _State) -> bool:
 
 
 def _begin(connection: AnyConnection) -> bytes:
-    return _plain_begin(connection) + b" READ ONLY" if _note_begin(_state(connection)) else _begin_writing(connection)
+    return _plain_begin(connection) + (b" READ ONLY" if _note_begin(_state(connection)) else b"")
 
 
 def _start_query(connection: AnyConnection) -> PQGen[None]:
-    state, status = _state(connection), connection.pgconn.transaction_status
+    state, pipeline = _state(connection), connection._pipeline
     if state.block:
         _guards.check_owner(state.block)
+    if state.must_sync and not _guards.restricted(state.block):
+        state.must_sync = False
+        if pipeline:
+            yield from pipeline._sync_gen()
+    status = connection.pgconn.transaction_status
     if status in _OPEN and state.mode is _Mode.LOCAL:
         _guards.refuse_open_transaction()
-    elif status == TransactionStatus.IDLE and connection.autocommit:
-        restricted = _note_begin(state)
-        if restricted and connection.pgconn.parameter_status(b"default_transaction_read_only") != b"on":
-            yield from _set_default(connection, read_only=True)
-        elif state.changed_default and not restricted:
-            yield from _set_default(connection, read_only=False)
+    elif status == TransactionStatus.IDLE and connection.autocommit and _note_begin(state) and not pipeline:
+        state.must_end = True
+        yield from connection._exec_command(b"BEGIN READ ONLY")
+    is_implicit = connection.autocommit and not connection._num_transactions and status != TransactionStatus.INERROR
+    if pipeline and is_implicit and state.mode is _Mode.READ_ONLY and _guards.restricted(state.block):
+        # The application may sync or commit between any two statements, so each one needs this.
+        state.must_sync = True
+        yield from connection._exec_command(b"select pg_catalog.set_config('transaction_read_only', 'on', true)")
     yield from _plain_start_query(connection)
 
 
 def _convert_query(cursor: BaseCursor[Any, Any], *args: Any, **kwargs: Any) -> Any:
     query, connection = _plain_convert_query(cursor, *args, **kwargs), cursor._conn
-    if _guards.restricted(block := _state(connection).block):
-        is_open = block or connection._num_transactions or not connection.autocommit
+    state = _state(connection)
+    if _guards.restricted(block := state.block):
+        is_open = block or connection._num_transactions or not connection.autocommit or not connection._pipeline
         if _statements.escapes(query.query, in_autocommit=not is_open):
             _guards.refuse_escape(block)
+        if state.must_end and _statements.begins(query.query):
+            # The application takes the guard's transaction over, and ends it.
+            state.must_end = False
     return query
 
 
-def _set_default(connection: AnyConnection, *, read_only: bool) -> PQGen[None]:
-    _state(connection).changed_default = True
-    yield from connection._exec_command(b"set default_transaction_read_only = " + (b"on" if read_only else b"off"))
-    if connection._pipeline:
-        # The setting holds only for the transactions after that of the pipeline.
-        yield from connection._pipeline._sync_gen()
-    _state(connection).changed_default = read_only
+def _end_statement(connection: AnyConnection) -> PQGen[None]:
+    """Ends the guard's transaction, unless a stream or a copy is still running."""
+    state, status = _state(connection), connection.pgconn.transaction_status
+    if state.must_end and status != TransactionStatus.ACTIVE:
+        if status in _OPEN:
+            # A rollback would undo a SET. After an error the server takes this for one.
+            yield from connection._exec_command(b"COMMIT")
+        state.must_end = False
+
+
+def _guarded[T](connection: AnyConnection, step: PQGen[T]) -> PQGen[T]:
+    # An interrupt may have left the previous step unfinished.
+    yield from _end_statement(connection)
+    try:
+        result = yield from step
+    except Exception:
+        with suppress(Error):
+            yield from _end_statement(connection)
+        raise
+    yield from _end_statement(connection)
+    return result
 
 
 def _observe(connection: AnyConnection, error: Error) -> None:
@@ -271,17 +305,17 @@ def _observe(connection: AnyConnection, error: Error) -> None:
         error.add_note(f"unanimo: {block.fail(_guards.ENDED)}")
 
 
-def _wait(connection: Connection[Any], *args: Any, **kwargs: Any) -> Any:
+def _wait(connection: Connection[Any], gen: PQGen[Any], *args: Any, **kwargs: Any) -> Any:
     try:
-        return _plain_wait(connection, *args, **kwargs)
+        return _plain_wait(connection, _guarded(connection, gen), *args, **kwargs)
     except Error as error:
         _observe(connection, error)
         raise
 
 
-async def _async_wait(connection: AsyncConnection[Any], *args: Any, **kwargs: Any) -> Any:
+async def _async_wait(connection: AsyncConnection[Any], gen: PQGen[Any], *args: Any, **kwargs: Any) -> Any:
     try:
-        return await _plain_async_wait(connection, *args, **kwargs)
+        return await _plain_async_wait(connection, _guarded(connection, gen), *args, **kwargs)
     except Error as error:
         _observe(connection, error)
         raise

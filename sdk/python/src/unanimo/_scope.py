@@ -16,7 +16,7 @@ from functools import partial
 from typing import NoReturn, override
 
 from . import _wire
-from ._errors import Error, JoinError, Refusal, UsageError
+from ._errors import JoinError, Refusal, UsageError
 from ._wire import Context, Failure
 
 current: ContextVar[Scope | None] = ContextVar("unanimo", default=None)
@@ -73,7 +73,8 @@ class Scope:
     def fail_with(self, error: BaseException, participant: str = "") -> None:
         if not isinstance(error, Refusal):
             # The text of a foreign exception may hold data that the caller must not see.
-            self.fail(Failure("", str(error) if isinstance(error, Error) else f"{type(error).__name__} was raised"))
+            is_own = isinstance(error, JoinError | UsageError)
+            self.fail(Failure("", str(error) if is_own else f"{type(error).__name__} was raised"))
         elif len(str(error).encode()) > _wire.MAX_VALUE:
             self.fail(Failure("", f"the value of a refusal has more than {_wire.MAX_VALUE} bytes: shorten it"))
         else:
@@ -100,8 +101,7 @@ class Scope:
         with self._lock:
             self._check_open()
             if not _wire.NAME.fullmatch(participant):
-                text = f"{participant!r} is not the name of a participant: use letters, digits and ._-"
-                raise self.fail(Failure("failed", text))
+                raise self.fail(Failure("failed", "the participant's name is malformed: use letters, digits and ._-"))
             self._open.append(participant)
         try:
             yield Block(self, participant)

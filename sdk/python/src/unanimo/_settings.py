@@ -1,4 +1,7 @@
-"""Reads each setting from its argument, or else from the variable that Rust programs read."""
+"""Reads each setting from its argument, or else from the variable that Rust programs read.
+
+No error repeats a malformed value, which may be a secret in the wrong place.
+"""
 
 import os
 from collections.abc import Sequence
@@ -25,7 +28,7 @@ class Address:
                 return cls(url.hostname, url.port)
         except ValueError:
             pass
-        raise UsageError(f"{text!r} is not the address of a coordinator: write host:port in UNANIMO_COORDINATORS")
+        raise UsageError("a coordinator's address is malformed: write host:port in UNANIMO_COORDINATORS")
 
     @property
     def is_loopback(self) -> bool:
@@ -41,7 +44,7 @@ class Address:
 def cluster(given: str | None) -> str:
     name = given or os.environ.get("UNANIMO_CLUSTER") or "dev"
     if not _wire.NAME.fullmatch(name):
-        raise UsageError(f"{name!r} is not the name of a cluster: use letters, digits and ._- in UNANIMO_CLUSTER")
+        raise UsageError("the cluster's name is malformed: use letters, digits and ._- in UNANIMO_CLUSTER")
     return name
 
 
@@ -52,6 +55,8 @@ def coordinators(given: str | Sequence[str] | None) -> list[Address]:
 
 def certificates(given: str | os.PathLike[str] | None) -> Path | None:
     folder = given or os.environ.get("UNANIMO_CERTIFICATES")
+    if folder and not os.path.isdir(folder):
+        raise UsageError("UNANIMO_CERTIFICATES does not name a folder: make one with `unanimo cert client`")
     return Path(folder) if folder else None
 
 
@@ -60,5 +65,5 @@ def allow_plain_text(given: bool | None) -> bool:
         return given
     text = os.environ.get("UNANIMO_ALLOW_PLAIN_TEXT") or "false"
     if text not in ("true", "false"):
-        raise UsageError(f"UNANIMO_ALLOW_PLAIN_TEXT is {text!r}: write true or false")
+        raise UsageError("UNANIMO_ALLOW_PLAIN_TEXT is malformed: write true or false")
     return text == "true"

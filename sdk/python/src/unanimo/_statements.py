@@ -17,17 +17,26 @@ _WRITABLE = re.compile(
     rb"(begin|start|set)\b[^;]*\bread\s+write\b|(re)?set\s+((session|local)\s+)?transaction_read_only\b"
     rb"|(commit|end|rollback|abort)\b[^;]*\band\s+chain\b"
 )
+_BEGIN = re.compile(rb"(begin|start\s+transaction)\b")
 _PROCEDURE = re.compile(rb"(call|do)\b")
 
 
 def escapes(text: bytes, *, in_autocommit: bool) -> bool:
     """In autocommit a procedure can commit, and make its next SQL transaction writable."""
-    # Comments nest, so the end of an outer one may be left.
-    parts = (part.rpartition(b"*/")[2].strip() for part in _OPAQUE.sub(b" ", text.lower()).split(b";"))
-    statements = [part for part in parts if part]
+    statements = _split(text)
     return any(
         _WRITABLE.match(statement)
         or (len(statements) > 1 and _CONTROL.match(statement))
         or (in_autocommit and _PROCEDURE.match(statement))
         for statement in statements
     )
+
+
+def begins(text: bytes) -> bool:
+    return any(_BEGIN.match(statement) for statement in _split(text))
+
+
+def _split(text: bytes) -> list[bytes]:
+    # Comments nest, so the end of an outer one may be left.
+    parts = (part.rpartition(b"*/")[2].strip() for part in _OPAQUE.sub(b" ", text.lower()).split(b";"))
+    return [part for part in parts if part]
