@@ -2,6 +2,7 @@ package unanimo_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -173,5 +174,20 @@ func TestAHandlerThatHasMadeACallCannotRedirect(t *testing.T) {
 		if reply.Code != test.want || strings.Contains(reports, ";;failed;refused;3;") != (test.want == 500) {
 			t.Errorf("%v: got %d with %q", test, reply.Code, reports)
 		}
+	}
+}
+
+func TestNumbersKeepTheirDigits(t *testing.T) {
+	const numbers = "[9007199254740993,0.12345678901234567890]"
+	client := connect(t, func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); !strings.Contains(string(body), numbers) {
+			t.Errorf("sent %s", body)
+		}
+		fmt.Fprintf(w, `{"outcome": "committed", "results": {"wallet": %s}}`, numbers)
+	})
+	operation := []any{int64(9007199254740993), json.Number("0.12345678901234567890")}
+	committed, err := client.Submit(t.Context(), unanimo.Options{}, unanimo.Branches{"wallet": operation})
+	if err != nil || string(committed.Results["wallet"]) != numbers {
+		t.Fatal(committed, err)
 	}
 }

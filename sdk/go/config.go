@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -38,24 +39,25 @@ type Config struct {
 	AllowPlainText bool
 }
 
-// resolve fills in the environment and the defaults, and checks the result.
+// resolve fills in the environment and the defaults, and checks the result. No error repeats a malformed value, which
+// may be a secret in the wrong place.
 func (c Config) resolve() (Config, error) {
 	c.Cluster = cmp.Or(c.Cluster, os.Getenv("UNANIMO_CLUSTER"), "dev")
 	c.Certificates = cmp.Or(c.Certificates, os.Getenv("UNANIMO_CERTIFICATES"))
 	addresses := cmp.Or(strings.Join(c.Coordinators, ","), os.Getenv("UNANIMO_COORDINATORS"), "127.0.0.1:7101")
-	switch allow := os.Getenv("UNANIMO_ALLOW_PLAIN_TEXT"); allow {
+	switch os.Getenv("UNANIMO_ALLOW_PLAIN_TEXT") {
 	case "true":
 		c.AllowPlainText = true
 	case "", "false":
 	default:
-		return c, fmt.Errorf("unanimo: UNANIMO_ALLOW_PLAIN_TEXT is %q: set it to true or false", allow)
+		return c, errors.New("unanimo: UNANIMO_ALLOW_PLAIN_TEXT is malformed: set it to true or false")
 	}
 	c.Coordinators = nil
 	for address := range strings.SplitSeq(addresses, ",") {
 		address = strings.TrimSpace(address)
 		host, port, _ := net.SplitHostPort(address)
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil || host == "" || strings.ContainsAny(host, "/@?# ") {
-			return c, fmt.Errorf("unanimo: %q is not a coordinator's address: use host:port", address)
+			return c, fmt.Errorf("unanimo: the address of coordinator %d is malformed: use host:port", len(c.Coordinators)+1)
 		}
 		if c.Certificates == "" && !c.AllowPlainText && !isLoopback(host) {
 			return c, fmt.Errorf("unanimo: plain text to %s is refused: set UNANIMO_CERTIFICATES to a client's folder, or UNANIMO_ALLOW_PLAIN_TEXT=true", address)
@@ -76,6 +78,10 @@ func (c Config) transport() (*http.Transport, error) {
 	transport := &http.Transport{DialContext: dialer.DialContext, IdleConnTimeout: idleTimeout, MaxIdleConnsPerHost: maxIdleConnections}
 	if c.Certificates == "" {
 		return transport, nil
+	}
+	if _, err := os.Stat(c.Certificates); err != nil {
+		// The value may be the content of a key, which err repeats.
+		return nil, fmt.Errorf("unanimo: UNANIMO_CERTIFICATES does not name a folder: give one that `unanimo cert client` has made: %w", errors.Unwrap(err))
 	}
 	first, err := c.loadTLS()
 	if err != nil {

@@ -133,7 +133,7 @@ func (n *nodes) build(ctx context.Context, url string, r request, body []byte) (
 	outgoing.Header.Set("Content-Type", "application/json")
 	if r.key != "" {
 		if strings.ContainsFunc(r.key, func(c rune) bool { return c < ' ' || c > '~' }) {
-			return nil, fmt.Errorf("unanimo: the key %q is not allowed: use printable ASCII characters", r.key)
+			return nil, errors.New("unanimo: the key is malformed: use printable ASCII characters")
 		}
 		outgoing.Header.Set("Idempotency-Key", strconv.Quote(r.key))
 	}

@@ -11,6 +11,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"example.com/unanimo/internal/scope"
@@ -39,11 +40,12 @@ func Refuse(ctx context.Context, value any) error {
 	s := scope.From(ctx)
 	encoded, err := json.Marshal(value)
 	if err != nil {
-		err = fmt.Errorf("unanimo: a refusal has to be JSON: %w", err)
+		// The text of err may hold data that the caller must not see.
+		failure := errors.New("unanimo: a refusal has to be JSON")
 		if s != nil {
-			s.Fail("", "failed", err)
+			s.Fail("", "failed", failure)
 		}
-		return err
+		return fmt.Errorf("%w: %w", failure, err)
 	}
 	if s != nil {
 		s.Refuse(encoded)

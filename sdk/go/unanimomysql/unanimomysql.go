@@ -18,7 +18,8 @@ import (
 func Open(participant, dsn string) (*sql.DB, error) {
 	connector, err := mysql.MySQLDriver{}.OpenConnector(dsn)
 	if err != nil {
-		return nil, err
+		// The driver's error repeats the part that it cannot read, which may be the password.
+		return nil, errors.New("unanimo: go-sql-driver cannot use the DSN: write USER:PASSWORD@tcp(HOST:PORT)/DATABASE, and check its options")
 	}
 	return OpenDB(participant, connector)
 }

@@ -18,7 +18,7 @@ import (
 func Open(participant, url string) (*sql.DB, error) {
 	config, err := pgx.ParseConfig(url)
 	if err != nil {
-		return nil, err
+		return nil, postgres.ErrConnectionString
 	}
 	return OpenDB(participant, stdlib.GetConnector(*config))
 }

@@ -27,7 +27,7 @@ type Pool struct {
 func New(ctx context.Context, participant, url string) (*Pool, error) {
 	config, err := pgxpool.ParseConfig(url)
 	if err != nil {
-		return nil, err
+		return nil, postgres.ErrConnectionString
 	}
 	return NewWithConfig(ctx, participant, config)
 }
@@ -65,7 +65,7 @@ func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	// With the scope in sight, the guard would make the SQL transaction read-only.
 	tx, err := p.Pool.BeginTx(scope.With(ctx, nil), options)
 	if err != nil {
-		return nil, s.Fail(p.database.Participant, "failed", err)
+		return nil, p.database.FailToBegin(s, err)
 	}
 	if options.AccessMode == pgx.ReadOnly {
 		setLease(tx.Conn(), &lease{scope: s})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -16,9 +17,15 @@ import (
 // Send takes a message's topic, key, type and payload.
 const Send = "select unanimo_send($1, $2, $3, coalesce($4::bytea, ''))"
 
+// serverClasses are the classes of SQLSTATE with which a prepare itself fails.
+var serverClasses = regexp.MustCompile(`^(08|0A|25|34|40|5)`)
+
+// ErrConnectionString replaces the error of pgx, which can hide a password only in a string that is well-formed.
+var ErrConnectionString = errors.New("unanimo: pgx cannot use the connection string: write postgres://USER:PASSWORD@HOST:PORT/DATABASE, percent-encoded, and check its options, the files that they name, and the variables PG*")
+
 // Classify reads an error's SQLSTATE.
 func Classify(err error) scope.Fault {
-	switch state(err) {
+	switch code := state(err); code {
 	case "55P03", "40P01", "40001":
 		return scope.Busy
 	case "25006":
@@ -30,6 +37,9 @@ func Classify(err error) scope.Fault {
 	case "0A000":
 		return scope.Unsupported
 	default:
+		if code != "" && !serverClasses.MatchString(code) {
+			return scope.Application
+		}
 		return scope.Other
 	}
 }

@@ -22,12 +22,20 @@ const (
 	NoRoutine
 	// Unsupported is a feature that the server does not have.
 	Unsupported
+	// Application is an error about the application's own SQL or data, such as that of a constraint or a trigger.
+	Application
 )
 
 // Database is a participant, as a service knows it.
 type Database struct {
 	Participant string
 	Classify    func(error) Fault
+}
+
+// FailToBegin dooms the transaction, and returns err. The report leaves out its text, which names hosts and users.
+func (d Database) FailToBegin(s *Scope, err error) error {
+	s.Fail(d.Participant, "failed", fmt.Errorf("unanimo: %s could not begin an SQL transaction: see the service's log for the %T", d.Participant, err))
+	return err
 }
 
 // RefuseWrite dooms the transaction because of a write that would have committed by itself.
@@ -127,8 +135,12 @@ func (j *Join) Prepare(prepare func() (ticket string, err error)) error {
 	}
 	ticket, err := prepare()
 	if err != nil {
-		if j.Classify(err) == Unsupported {
+		switch j.Classify(err) {
+		case Unsupported:
 			err = fmt.Errorf("use no NOTIFY, LISTEN, temporary table or holdable cursor in a joined transaction: %w", err)
+		case Application:
+			// Only the first failure is reported, and the text of err may quote rows.
+			j.Scope.Fail(j.Participant, "failed", fmt.Errorf("unanimo: %s could not prepare: a deferred constraint or trigger has failed: see the service's log", j.Participant))
 		}
 		return j.fail("prepare", err)
 	}

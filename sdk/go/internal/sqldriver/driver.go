@@ -70,7 +70,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	inner, err := c.Connector.Connect(ctx)
 	if err != nil {
 		if s := scope.From(ctx); s != nil {
-			s.Fail(c.database.Participant, "failed", err)
+			c.database.FailToBegin(s, err)
 		}
 		return nil, err
 	}

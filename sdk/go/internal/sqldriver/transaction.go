@@ -42,7 +42,7 @@ func (c *conn) join(ctx context.Context, s *scope.Scope, options driver.TxOption
 		return nil, err
 	}
 	if err != nil {
-		return nil, s.Fail(c.database.Participant, "failed", err)
+		return nil, c.database.FailToBegin(s, err)
 	}
 	join, err := c.database.Join(s, func() error { return branch.Join(ctx) })
 	if err != nil {

@@ -39,7 +39,7 @@ func CheckName(what, name string) error {
 	if nameFormat.MatchString(name) {
 		return nil
 	}
-	return fmt.Errorf("unanimo: the %s name %q is not allowed: use 1 to 64 of a-z, 0-9, '-', '_' and '.', starting with a letter or digit", what, name)
+	return fmt.Errorf("unanimo: the %s's name is malformed: use 1 to 64 of a-z, 0-9, '-', '_' and '.', starting with a letter or digit", what)
 }
 
 // Context is the header unanimo-context. None of its fields needs escaping.
