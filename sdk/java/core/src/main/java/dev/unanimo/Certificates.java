@@ -29,6 +29,10 @@ record Certificates(Path folder) {
     }
 
     SSLContext load() {
+        // The value may be the content of a key, which the error of a read would repeat.
+        if (!Files.isDirectory(folder)) {
+            throw new UnanimoException("UNANIMO_CERTIFICATES does not name a folder: make one with `unanimo cert client NAME`");
+        }
         try {
             var authorities = emptyStore();
             for (var authority : read("ca.crt")) {

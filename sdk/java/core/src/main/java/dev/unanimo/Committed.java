@@ -19,7 +19,7 @@ public final class Committed {
     static Committed of(JsonNode answer, String key, ObjectMapper json) {
         return switch (answer.path("outcome").asString()) {
             case "committed" -> new Committed(answer, json);
-            case "aborted" -> throw new AbortedException(answer, json, null);
+            case "aborted" -> throw new TransactionAbortedException(answer, json, null);
             default -> throw new UnknownOutcomeException("the node has answered " + answer.path("outcome"), key,
                     answer.path("transaction").asString(null), null);
         };

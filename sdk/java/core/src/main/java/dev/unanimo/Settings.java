@@ -9,7 +9,7 @@ import java.util.Optional;
 import java.util.function.UnaryOperator;
 
 /**
- * How to reach a cluster.
+ * How to reach a cluster. No error repeats a malformed value, which may be a secret in the wrong place.
  *
  * @param coordinators {@code host:port} of each node
  * @param certificates a folder with {@code ca.crt}, {@code tls.crt} and {@code tls.key}
@@ -17,6 +17,9 @@ import java.util.function.UnaryOperator;
  */
 public record Settings(String cluster, List<String> coordinators, Optional<Path> certificates, boolean allowPlainText) {
     public Settings {
+        if (!cluster.matches("[\\w.-]+")) {
+            throw new UnanimoException("the cluster's name is malformed: use letters, digits and ._- in UNANIMO_CLUSTER");
+        }
         coordinators = List.copyOf(coordinators);
         if (coordinators.isEmpty()) {
             throw new UnanimoException("there is no coordinator: set UNANIMO_COORDINATORS to host:port");
@@ -37,7 +40,7 @@ public record Settings(String cluster, List<String> coordinators, Optional<Path>
     public static Settings from(UnaryOperator<String> variables) {
         String allow = read(variables, "UNANIMO_ALLOW_PLAIN_TEXT").orElse("false");
         if (!List.of("true", "false").contains(allow)) {
-            throw new UnanimoException("UNANIMO_ALLOW_PLAIN_TEXT is " + allow + ": set it to true or false");
+            throw new UnanimoException("UNANIMO_ALLOW_PLAIN_TEXT is malformed: set it to true or false");
         }
         String coordinators = read(variables, "UNANIMO_COORDINATORS").orElse("127.0.0.1:7101");
         return new Settings(
@@ -52,12 +55,12 @@ public record Settings(String cluster, List<String> coordinators, Optional<Path>
     }
 
     private static String host(String address) {
-        String problem = "the coordinator's address \"" + address + "\" is malformed: write it as host:port";
+        String problem = "a coordinator's address is malformed: write it as host:port in UNANIMO_COORDINATORS";
         URI uri;
         try {
             uri = URI.create("//" + address);
-        } catch (IllegalArgumentException e) {
-            throw new UnanimoException(problem, e);
+        } catch (IllegalArgumentException _) {
+            throw new UnanimoException(problem);
         }
         if (!address.equals(uri.getHost() + ":" + uri.getPort()) || uri.getPort() > 0xffff) {
             throw new UnanimoException(problem);

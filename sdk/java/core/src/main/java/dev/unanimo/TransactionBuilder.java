@@ -9,7 +9,11 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Flow;
 import java.util.function.Consumer;
+import java.util.stream.BaseStream;
+import java.util.stream.Stream;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.node.ObjectNode;
@@ -17,7 +21,8 @@ import tools.jackson.databind.util.RawValue;
 
 /**
  * Sets the options of a transaction, and runs it. Each method that runs one returns after a commit, and otherwise throws
- * {@link AbortedException}, {@link UnknownOutcomeException}, or a plain {@link UnanimoException} for a rejected request.
+ * {@link TransactionAbortedException}, {@link UnknownOutcomeException}, or a plain {@link UnanimoException} for a rejected
+ * request.
  */
 public final class TransactionBuilder {
     static final Duration DEFAULT_TIMEOUT = Duration.ofSeconds(30);
@@ -45,11 +50,15 @@ public final class TransactionBuilder {
 
     /** At most one transaction commits under a key, and a repeated call returns its outcome. */
     public TransactionBuilder key(String key) {
-        if (!key.matches("[ -~]{1,128}")) {
-            throw new UnanimoException("the key is malformed: use 1 to 128 printable ASCII characters");
-        }
-        this.key = key;
+        this.key = checkKey(key);
         return this;
+    }
+
+    static String checkKey(String key) {
+        if (key == null || !key.matches("[ -~]{1,128}")) {
+            throw new UnanimoException("the key is null or malformed: use 1 to 128 printable ASCII characters");
+        }
+        return key;
     }
 
     /** Limits the work and its attempts, and then the wait for the outcome. The default is 30 seconds. */
@@ -62,7 +71,7 @@ public final class TransactionBuilder {
     }
 
     /** Lets {@link #submit} try again after an abort that was not final. */
-    public TransactionBuilder after(AbortedException aborted) {
+    public TransactionBuilder after(TransactionAbortedException aborted) {
         after = aborted.transaction();
         return this;
     }
@@ -117,7 +126,7 @@ public final class TransactionBuilder {
             try {
                 success = attempt(begun, attempt, work);
                 return success;
-            } catch (AbortedException e) {
+            } catch (TransactionAbortedException e) {
                 // The margin leaves the next attempt time to begin, so that the caller hears this abort and not a timeout.
                 long latest = deadline - timeout.toNanos() / 4;
                 boolean repeatable = key != null && e.mayPass() && e.transaction().equals(attempt.context().transaction());
@@ -152,6 +161,7 @@ public final class TransactionBuilder {
         Request request;
         try {
             value = attempt.bind().call(() -> work.run(transaction));
+            refuseLazy(value);
             request = commit(begun, attempt.finishForCommit(), transaction, value);
         } catch (Throwable thrown) {
             JsonNode answer = abort(begun, attempt, thrown);
@@ -164,7 +174,7 @@ public final class TransactionBuilder {
             if (answer.path("cause").asString().equals("requested") || thrown instanceof Error) {
                 throw thrown;
             }
-            throw new AbortedException(answer, json, thrown);
+            throw new TransactionAbortedException(answer, json, thrown);
         }
         JsonNode answer;
         try {
@@ -224,6 +234,20 @@ public final class TransactionBuilder {
 
     private Duration tryTime() {
         return timeout.compareTo(LONGEST_TRY) < 0 ? timeout : LONGEST_TRY;
+    }
+
+    private static void refuseLazy(Object result) {
+        if (result instanceof Callable || result instanceof BaseStream || result instanceof Flow.Publisher
+                || result != null && isReactive(result.getClass())) {
+            throw new UnanimoException("the result is a " + result.getClass().getName() + ", whose work would run after the "
+                    + "commit, and apart from it: finish the work within the transaction, and return its value");
+        }
+    }
+
+    /** By name, because the SDK does not depend on Reactive Streams. */
+    private static boolean isReactive(Class<?> type) {
+        return type != null && (type.getName().equals("org.reactivestreams.Publisher") || isReactive(type.getSuperclass())
+                || Stream.of(type.getInterfaces()).anyMatch(TransactionBuilder::isReactive));
     }
 
     private static void refuseNesting() {

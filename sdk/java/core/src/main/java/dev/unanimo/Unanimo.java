@@ -53,11 +53,11 @@ public final class Unanimo implements AutoCloseable {
     /**
      * Returns the commit under a key, or nothing if the key is unused.
      *
-     * @throws AbortedException if its latest attempt has aborted
+     * @throws TransactionAbortedException if its latest attempt has aborted
      * @throws UnknownOutcomeException if that is undecided
      */
     public Optional<Committed> lookUp(String key) {
-        var answer = get("?key=" + encode(key), key, null);
+        var answer = get("?key=" + encode(TransactionBuilder.checkKey(key)), key, null);
         boolean unused = answer.path("outcome").asString().equals("unused");
         return unused ? Optional.empty() : Optional.of(Committed.of(answer, key, json));
     }
@@ -65,7 +65,7 @@ public final class Unanimo implements AutoCloseable {
     /**
      * Returns the commit of the transaction with this id.
      *
-     * @throws AbortedException if it has aborted
+     * @throws TransactionAbortedException if it has aborted
      * @throws UnknownOutcomeException if it is undecided, as it also is if no node has received its commit
      */
     public Committed lookUpTransaction(String id) {

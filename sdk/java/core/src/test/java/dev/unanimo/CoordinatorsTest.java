@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.net.InetSocketAddress;
 import java.util.ArrayList;
 import java.util.List;
@@ -121,6 +122,27 @@ class CoordinatorsTest {
             assertEquals("t", later.lookUpTransaction(unknown.transaction().orElseThrow()).transaction());
             assertEquals(new Received("/v1/transactions/" + ID, null, null, ""), requests.getLast());
         }
+    }
+
+    @Test
+    void aKeyIsNeitherNullNorEmpty() throws IOException {
+        try (var unanimo = connect(node(200, COMMITTED))) {
+            for (String key : new String[] {null, ""}) {
+                assertThrows(UnanimoException.class, () -> unanimo.transaction().key(key));
+                assertThrows(UnanimoException.class, () -> unanimo.lookUp(key));
+            }
+        }
+    }
+
+    @Test
+    void numbersKeepTheirDigits() throws IOException {
+        String numbers = "[9007199254740993,0.12345678901234567891]";
+        var values = List.of(9007199254740993L, new BigDecimal("0.12345678901234567891"));
+        try (var unanimo = connect(node(200, COMMITTED.replace("400", numbers)))) {
+            var committed = unanimo.transaction().submit(Map.of("wallet", values));
+            assertEquals(Optional.of(values), committed.result("wallet", Object.class));
+        }
+        assertTrue(requests.getFirst().body().contains(numbers), requests.getFirst().body());
     }
 
     @Test

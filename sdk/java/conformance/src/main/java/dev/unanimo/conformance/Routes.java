@@ -1,6 +1,6 @@
 package dev.unanimo.conformance;
 
-import dev.unanimo.AbortedException;
+import dev.unanimo.TransactionAbortedException;
 import dev.unanimo.TransactionBuilder;
 import dev.unanimo.Unanimo;
 import dev.unanimo.UnanimoException;
@@ -179,7 +179,7 @@ public final class Routes {
         var answer = unanimo.json().createObjectNode();
         try {
             answer.set("result", transaction.call()).put("outcome", "committed");
-        } catch (AbortedException e) {
+        } catch (TransactionAbortedException e) {
             answer.put("outcome", "aborted").put("cause", e.reason()).put("message", e.getMessage());
             e.refusal(JsonNode.class).ifPresent(value -> answer.set("refusal", value));
         } catch (UnanimoException e) {

@@ -53,6 +53,11 @@ sealed interface Dialect permits Postgres, MySql {
     /** Explains an error of the join or the prepare. */
     String explain(SQLException error);
 
+    /** Whether a deferred constraint or trigger has raised this error of a prepare. Its text may quote rows. */
+    default boolean isDeferredCheck(SQLException error) {
+        return false;
+    }
+
     static void execute(Connection connection, String sql) throws SQLException {
         try (var statement = connection.createStatement()) {
             statement.execute(sql);

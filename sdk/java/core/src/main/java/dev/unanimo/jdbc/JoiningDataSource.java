@@ -21,7 +21,7 @@ public final class JoiningDataSource implements DataSource {
     /** @param participant the name under which an agent serves this database */
     public JoiningDataSource(DataSource pool, String participant) {
         if (!participant.matches("[\\w.-]+")) {
-            throw new UnanimoException("the participant \"" + participant + "\" is malformed: use letters, digits and ._-");
+            throw new UnanimoException("the participant's name is malformed: use letters, digits and ._-");
         }
         this.pool = pool;
         this.participant = participant;

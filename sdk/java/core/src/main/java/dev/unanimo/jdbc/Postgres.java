@@ -9,6 +9,8 @@ import java.util.regex.Pattern;
 /** PostgreSQL, where a ticket names a prepared transaction. */
 record Postgres() implements Dialect {
     private static final Set<String> BUSY = Set.of("55P03", "40P01", "40001");
+    /** The classes of SQLSTATE with which the prepare itself fails. */
+    private static final Pattern PREPARE_ERRORS = Pattern.compile("08|0A|25|34|40|5");
     /** Comments, and the quoted texts in which a semicolon or the start of a comment means nothing. */
     private static final Pattern OPAQUE = Pattern.compile(
             "(?is)--[^\\r\\n]*|/\\*.*?\\*/|\\be'(?:[^'\\\\]++|\\\\.|'')*+'|'[^']*'|\"[^\"]*\""
@@ -75,6 +77,11 @@ record Postgres() implements Dialect {
     @Override
     public boolean isBusy(SQLException error) {
         return BUSY.contains(String.valueOf(error.getSQLState()));
+    }
+
+    @Override
+    public boolean isDeferredCheck(SQLException error) {
+        return error.getSQLState() != null && !PREPARE_ERRORS.matcher(error.getSQLState()).lookingAt();
     }
 
     @Override

@@ -122,15 +122,20 @@ final class SqlTransaction {
                         + "a @Transactional method, or between setAutoCommit(false) and commit()").initCause(error);
             } else if (REFUSED_ENDING.contains(String.valueOf(error.getSQLState()))) {
                 scope.get().fail(new Failure(Cause.FAILED, participant, "a statement has tried to end its SQL transaction, "
-                        + "as DDL or a procedure may: run it in Unanimo.outside (" + error.getMessage() + ")"));
+                        + "as DDL or a procedure may: run it in Unanimo.outside (" + firstLine(error) + ")"));
             } else if (dialect().isBusy(error)) {
-                scope.get().fail(new Failure(Cause.BUSY, participant, error.getMessage()));
+                scope.get().fail(new Failure(Cause.BUSY, participant, firstLine(error)));
             }
             endReadOnlyStatement("rollback");
         } catch (SQLException e) {
             error.addSuppressed(e);
         }
         return error;
+    }
+
+    /** Drivers add lines that quote statements and rows, which the caller must not see. */
+    private static String firstLine(SQLException error) {
+        return String.valueOf(error.getMessage()).lines().findFirst().orElse("");
     }
 
     void commit() throws SQLException {
@@ -238,6 +243,11 @@ final class SqlTransaction {
         try {
             ticket = joined.branch().prepare();
         } catch (SQLException e) {
+            if (dialect.isDeferredCheck(e)) {
+                String text = "a deferred constraint or trigger has failed with " + e.getSQLState();
+                abandon(joined, new Failure(Cause.FAILED, participant, text));
+                throw e;
+            }
             throw abandon(joined, dialect, e);
         }
         state = Unjoined.ENDED;

@@ -93,7 +93,7 @@ final class JoiningFilter extends OncePerRequestFilter {
         return problem.isPresent();
     }
 
-    private static void write(HttpServletResponse response, Problem problem) throws IOException {
+    static void write(HttpServletResponse response, Problem problem) throws IOException {
         response.setStatus(problem.status());
         response.setContentType(Problem.CONTENT_TYPE);
         response.getOutputStream().write(problem.body());

@@ -2,6 +2,7 @@ package dev.unanimo.spring;
 
 import dev.unanimo.Settings;
 import dev.unanimo.Unanimo;
+import java.util.List;
 import java.util.Locale;
 import java.util.Objects;
 import javax.sql.DataSource;
@@ -28,6 +29,8 @@ import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
 import org.springframework.util.function.SingletonSupplier;
+import org.springframework.web.servlet.HandlerExceptionResolver;
+import org.springframework.web.servlet.config.annotation.WebMvcConfigurer;
 import tools.jackson.databind.json.JsonMapper;
 
 /** The beans of the starter. */
@@ -75,6 +78,21 @@ public final class UnanimoAutoConfiguration {
             // After Spring Security and Spring Session, whose own SQL and calls are no part of the transaction.
             registration.setOrder(-50);
             return registration;
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+    @ConditionalOnClass(WebMvcConfigurer.class)
+    static class Controllers {
+        @Bean
+        WebMvcConfigurer unanimoProblems(ObjectProvider<Unanimo> unanimo) {
+            return new WebMvcConfigurer() {
+                @Override
+                public void extendHandlerExceptionResolvers(List<HandlerExceptionResolver> resolvers) {
+                    new ProblemResolver(unanimo.getObject()).insertInto(resolvers);
+                }
+            };
         }
     }
 

@@ -3,7 +3,7 @@ package dev.unanimo.spring;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
-import dev.unanimo.AbortedException;
+import dev.unanimo.TransactionAbortedException;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Supplier;
@@ -36,7 +36,7 @@ class ClientsTest {
     @Test
     void aReplyWhoseBodyBreaksOffIsNoReply() {
         var client = BEANS.getBean(RestClient.Builder.class).baseUrl(peer.url("")).build();
-        assertThrows(AbortedException.class, () -> peer.unanimo.transaction().run(_ -> {
+        assertThrows(TransactionAbortedException.class, () -> peer.unanimo.transaction().run(_ -> {
             assertThrows(RestClientException.class, () -> client.post().uri("/broken").retrieve().body(String.class));
             assertEquals("receipt", client.post().uri("/whole").retrieve().body(String.class));
         }));
@@ -73,7 +73,7 @@ class ClientsTest {
     @Test
     void aTemplateFollowsRedirectsOnlyOutsideOfATransaction() {
         var template = templates.build();
-        assertThrows(AbortedException.class,
+        assertThrows(TransactionAbortedException.class,
                 () -> peer.unanimo.transaction().run(_ -> template.getForObject(peer.url("/moved"), String.class)));
         template.getForObject(peer.url("/moved"), String.class);
         assertEquals(List.of("/moved 1", "/moved null", "/whole null"), peer.calls);

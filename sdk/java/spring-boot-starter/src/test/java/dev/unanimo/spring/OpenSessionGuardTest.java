@@ -4,7 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.unanimo.AbortedException;
+import dev.unanimo.TransactionAbortedException;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
@@ -70,7 +70,7 @@ class OpenSessionGuardTest {
     @ValueSource(booleans = {false, true})
     void noAttemptFollowsIfTheSessionHeldAnEntityBeforeTheFirst(boolean proxy) {
         var account = proxy ? session.getReference(Account.class, 0) : session.find(Account.class, 0);
-        var aborted = assertThrows(AbortedException.class, () -> peer.unanimo.transaction().key("k").run(_ ->
+        var aborted = assertThrows(TransactionAbortedException.class, () -> peer.unanimo.transaction().key("k").run(_ ->
                 transactional.executeWithoutResult(_ -> {
                     account.credit();
                     call();

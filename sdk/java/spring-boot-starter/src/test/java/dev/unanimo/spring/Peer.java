@@ -14,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
 import org.springframework.core.env.StandardEnvironment;
 import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.json.JsonMapper;
@@ -31,6 +32,8 @@ final class Peer implements AutoCloseable {
     final List<String> calls = new CopyOnWriteArrayList<>();
     /** How many of the next commits and aborts have the cause {@code busy}. */
     final AtomicInteger busy = new AtomicInteger();
+    /** If set, the answer to every commit and abort. */
+    final AtomicReference<String> ending = new AtomicReference<>();
     final Unanimo unanimo;
     private final HttpServer server;
 
@@ -62,6 +65,9 @@ final class Peer implements AutoCloseable {
         if (path.endsWith("/begin")) {
             keys.add(exchange.getRequestHeaders().getOrDefault("Idempotency-Key", List.of("none")).getFirst().replace("\"", ""));
             answer.put("outcome", "begun").put("context", CONTEXT);
+        } else if (ending.get() != null) {
+            reply(exchange, 200, ending.get(), 0);
+            return;
         } else {
             if (path.endsWith("/commit")) {
                 commits.add(request.path("calls"));

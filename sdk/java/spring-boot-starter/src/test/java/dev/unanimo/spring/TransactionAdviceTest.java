@@ -5,12 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import dev.unanimo.AbortedException;
+import dev.unanimo.TransactionAbortedException;
 import dev.unanimo.UnanimoException;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Flow;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.DynamicTest;
@@ -27,6 +29,11 @@ class TransactionAdviceTest {
         @UnanimoTransaction
         public void run(Executable body) throws Throwable {
             body.execute();
+        }
+
+        @UnanimoTransaction
+        public Object returning(Object result) {
+            return result;
         }
 
         @UnanimoTransaction(key = "'order-' + #order.id")
@@ -95,6 +102,15 @@ class TransactionAdviceTest {
     }
 
     @Test
+    void aResultWhoseWorkWouldStartAfterTheCommitIsRefused() {
+        for (var lazy : List.of((Callable<?>) () -> 7, (Flow.Publisher<?>) _ -> { }, Stream.of(7))) {
+            var refused = assertThrows(UnanimoException.class, () -> shop.returning(lazy));
+            assertTrue(refused.getMessage().contains("after the commit"), refused.getMessage());
+        }
+        assertEquals(List.of(), peer.commits);
+    }
+
+    @Test
     void aNestedMethodIsPartOfTheTransaction() throws Throwable {
         shop.run(() -> shop.run(() -> { }));
         assertEquals(List.of("none"), peer.keys);
@@ -105,7 +121,7 @@ class TransactionAdviceTest {
         Executable failing = () -> shop.run(() -> {
             throw new IOException("private");
         });
-        assertThrows(AbortedException.class, () -> shop.run(() -> assertThrows(IOException.class, failing)));
+        assertThrows(TransactionAbortedException.class, () -> shop.run(() -> assertThrows(IOException.class, failing)));
         String report = peer.commits.getFirst().path(0).path("branch").asString();
         assertTrue(report.contains("java.io.IOException"), report);
         assertFalse(report.contains("private"), report);
@@ -115,7 +131,7 @@ class TransactionAdviceTest {
 
     @Test
     void aNestedMethodWithAKeyIsRefused() {
-        assertThrows(AbortedException.class, () -> shop.run(() -> {
+        assertThrows(TransactionAbortedException.class, () -> shop.run(() -> {
             var refused = assertThrows(UnanimoException.class, () -> shop.byId("7"));
             assertTrue(refused.getMessage().contains("Shop.byId has a key"), refused.getMessage());
         }));

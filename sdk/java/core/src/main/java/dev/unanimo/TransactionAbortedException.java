@@ -5,13 +5,14 @@ import tools.jackson.databind.JsonNode;
 import tools.jackson.databind.ObjectMapper;
 
 /** The transaction has aborted, and has changed nothing. */
-public final class AbortedException extends UnanimoException {
+// Spring takes every exception with the simple name AbortedException for a client that has gone.
+public final class TransactionAbortedException extends UnanimoException {
     private static final long serialVersionUID = 1;
 
     private final transient JsonNode answer;
     private final transient ObjectMapper json;
 
-    AbortedException(JsonNode answer, ObjectMapper json, Throwable cause) {
+    TransactionAbortedException(JsonNode answer, ObjectMapper json, Throwable cause) {
         super("transaction " + answer.path("transaction").asString() + " has aborted (" + answer.path("cause").asString()
                 + "): " + answer.path("message").asString(), cause);
         this.answer = answer;
