@@ -8,6 +8,14 @@ use crate::facts::Facts;
 use crate::service::answers::{TRANSFERS, failed, overdraft, retried, transfer};
 use crate::service::participants::{Cluster, GATE, MEMBERS};
 
+/// The changelog's upgrade step for the service's own table.
+pub(super) async fn upgrade_tables(cluster: &Cluster) {
+    for server in [&cluster.postgres, &cluster.mariadb] {
+        let step = "alter table accounts add check (pending_debits = 0 or cents - pending_debits >= 0)";
+        server.query(step).await;
+    }
+}
+
 pub(super) async fn check(cluster: &Cluster, facts: &Facts) {
     let client = cluster.client();
     let mut booked = Vec::new();

@@ -61,6 +61,7 @@ async fn check(release: &str, cluster: &Cluster) {
             if release == FIRST {
                 return Vec::new();
             }
+            answers::upgrade_tables(cluster).await;
             let (escrows, agents) = tokio::join!(start_escrows(cluster), start_agents(cluster));
             [escrows, agents].concat()
         };
