@@ -11,7 +11,7 @@ x-confined: &confined
 # Each node mounts the whole folder, because a mounted file keeps its old content when an editor replaces the file.
 x-node: &node
   <<: *confined
-  image: unanimo:0.1.0
+  image: unanimo:0.2.0
   restart: unless-stopped
   # A node needs up to 12 seconds to hand over its leadership and to stop.
   stop_grace_period: 30s
@@ -28,7 +28,7 @@ services:
   # Makes the certificates at the first start. Each node mounts only its own certificate, and the authority's key stays in the volume.
   certificates:
     <<: *confined
-    image: unanimo:0.1.0
+    image: unanimo:0.2.0
     build:
       context: ../..
       dockerfile: deploy/image/Dockerfile
@@ -81,7 +81,7 @@ services:
   # For commands: docker compose --file deploy/compose/compose.yaml run --rm operator status node-1:7101
   operator:
     <<: *confined
-    image: unanimo:0.1.0
+    image: unanimo:0.2.0
     profiles: [operator]
     entrypoint: [unanimo, --certificates, /etc/unanimo/certificates]
     command: [--help]

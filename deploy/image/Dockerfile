@@ -1,5 +1,5 @@
 # The programs `unanimo`, `unanimo-agent` and `unanimo-messages`. Build the image from the root of the repository:
-#   docker build --file deploy/image/Dockerfile --tag unanimo:0.1.0 .
+#   docker build --file deploy/image/Dockerfile --tag unanimo:0.2.0 .
 
 FROM rust:1.100.1-slim-bookworm AS build
 # For librdkafka, the client of Kafka.

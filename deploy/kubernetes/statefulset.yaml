@@ -50,7 +50,7 @@ spec:
               app.kubernetes.io/name: unanimo
       containers:
         - name: unanimo
-          image: unanimo:0.1.0
+          image: unanimo:0.2.0
           args: [serve, --config, /etc/unanimo/$(POD).toml]
           env:
             - name: POD

@@ -18,7 +18,7 @@ import (
 )
 
 // Version is the version of this module.
-const Version = "0.1.0"
+const Version = "0.2.0"
 
 // Message is a message for the outbox, which is published only if its transaction commits. Each database package has a
 // function Send.

@@ -26,7 +26,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: agent
-          image: unanimo:0.1.0
+          image: unanimo:0.2.0
           args: [agent, --participant=stock, "--listen=0.0.0.0:7201", "--advertise=$(POD_IP):7201", "--metrics=0.0.0.0:9102"]
           env:
             - name: POD_IP

@@ -19,7 +19,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: unanimo
-      image: unanimo:0.1.0
+      image: unanimo:0.2.0
       command: [sleep, infinity]
       env:
         - name: UNANIMO_PEERS

@@ -2,7 +2,7 @@ module example.com/polyglot/points
 
 go 1.27
 
-require example.com/unanimo v0.1.0
+require example.com/unanimo v0.2.0
 
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect

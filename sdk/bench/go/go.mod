@@ -3,7 +3,7 @@ module example.com/unanimo/bench
 go 1.27
 
 require (
-	example.com/unanimo v0.1.0
+	example.com/unanimo v0.2.0
 	github.com/jackc/pgx/v5 v5.14.1
 )
 

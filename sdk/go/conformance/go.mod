@@ -3,7 +3,7 @@ module example.com/unanimo/conformance
 go 1.27
 
 require (
-	example.com/unanimo v0.1.0
+	example.com/unanimo v0.2.0
 	github.com/jackc/pgx/v5 v5.14.1
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/gorm v1.31.2

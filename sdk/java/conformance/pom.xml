@@ -5,7 +5,7 @@
   <parent>
     <groupId>dev.unanimo</groupId>
     <artifactId>unanimo-parent</artifactId>
-    <version>0.1.0</version>
+    <version>0.2.0</version>
   </parent>
   <artifactId>unanimo-conformance</artifactId>
   <description>The test services of the conformance kit.</description>
