@@ -45,7 +45,7 @@ pub(crate) enum DriverError {
     TooManyRepeated { calls: usize, bytes: usize },
     /// The unanswered calls of this node fill their memory; nothing was started (R14).
     #[error(
-        "the calls that wait at this node have {bytes} bytes, the most that limits.in_flight_mib allows; nothing was started, retry"
+        "the calls that wait at this node have {bytes} bytes, the most that limits.in_flight_mib allows; this call has started nothing, retry"
     )]
     TooManyWaiting { bytes: usize },
     /// The request is larger than this cluster allows; nothing was started (R14).

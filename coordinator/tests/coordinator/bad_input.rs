@@ -240,6 +240,10 @@ async fn waiting_calls_are_bounded_in_bytes_whatever_their_operations() {
     let sixth = large(&b, new_transaction());
     let refused = until_known(async || client.submit(sixth.clone()).await).await;
     assert_eq!(reason_of(&refused.unwrap_err()), Some(ErrorReason::Overloaded));
+    // This would fit by its size on the wire.
+    let receipts = commit_with_calls("b", 20_000);
+    let refused = until_known(async || client.commit(receipts.clone()).await).await;
+    assert_eq!(reason_of(&refused.unwrap_err()), Some(ErrorReason::Overloaded));
     let small = cluster.submit_at(0, new_transaction(), &[(&b, "x")]).await;
     assert_eq!(small.unwrap(), Decision::Commit);
     a.change(|a| a.vote = Some(unanimo_core::Vote::Yes));
@@ -251,25 +255,30 @@ async fn waiting_calls_are_bounded_in_bytes_whatever_their_operations() {
         .unwrap();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_receipt_of_too_many_calls_is_refused() {
-    let cluster = TestCluster::start(1).await;
-    let _a = TestParticipant::start(&cluster, "a").await;
+/// A commit whose only member has a receipt of so many calls.
+fn commit_with_calls(member: &str, calls: u32) -> v1::CommitTransactionRequest {
     let call = |number| v1::receipt::Call {
         number: vec![number],
         operations: 1,
     };
     let receipt = v1::Receipt {
         generation: 1,
-        calls: (0..=65_536).map(call).collect(),
+        calls: (1..=calls).map(call).collect(),
     };
-    let commit = v1::CommitTransactionRequest {
+    v1::CommitTransactionRequest {
         cluster: "test".to_owned(),
         transaction: new_transaction().into(),
-        participants: vec!["a".to_owned()],
-        receipts: [("a".to_owned(), receipt)].into(),
+        participants: vec![member.to_owned()],
+        receipts: [(member.to_owned(), receipt)].into(),
         ..Default::default()
-    };
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_of_too_many_calls_is_refused() {
+    let cluster = TestCluster::start(1).await;
+    let _a = TestParticipant::start(&cluster, "a").await;
+    let commit = commit_with_calls("a", 65_537);
     let mut client = cluster.coordinator(0).await;
     let refused = until_known(async || client.commit(commit.clone()).await).await;
     let refused = refused.unwrap_err();

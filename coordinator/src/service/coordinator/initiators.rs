@@ -26,6 +26,8 @@ use crate::service::{GrpcResult, LeaderClient};
 
 /// Limit of the calls in the receipts of a transaction, which the worker thread copies several times.
 const MAX_RECEIPT_CALLS: usize = 65_536;
+/// The memory of such a call once it is decoded and parsed. On the wire it has about ten bytes.
+const RECEIPT_CALL_BYTES: usize = 128;
 
 /// The key of a call, and the aborted attempt that the call follows.
 struct KeyUse {
@@ -65,12 +67,13 @@ fn check_count<T>(members: &[T]) -> Result<(), Status> {
     }
 }
 
-fn check_counts(commit: &v1::CommitTransactionRequest) -> Result<(), Status> {
+/// Returns the number of calls in the receipts.
+fn check_counts(commit: &v1::CommitTransactionRequest) -> Result<usize, Status> {
     check_count(&commit.participants)?;
     check_count(&commit.branches)?;
     let calls: usize = commit.receipts.values().map(|receipt| receipt.calls.len()).sum();
     match calls <= MAX_RECEIPT_CALLS {
-        true => Ok(()),
+        true => Ok(calls),
         false => Err(malformed(format!(
             "the receipts have {calls} calls, the limit is {MAX_RECEIPT_CALLS}; split the transaction"
         ))),
@@ -152,7 +155,7 @@ impl CoordinatorService {
         let (message, caller) = (request.get_ref(), request.extensions());
         check_cluster(&self.cluster, &message.cluster)?;
         let transaction = transaction_from_wire(&message.transaction)?;
-        check_counts(message)?;
+        let _receipts = self.reserve(check_counts(message)? * RECEIPT_CALL_BYTES)?;
         let members = members_from_wire("participants", &message.participants)?;
         let receipts = receipts_from_wire(&message.receipts, &members)?;
         let operations = operations_for(&members, message.branches.clone())?;
@@ -173,7 +176,7 @@ impl CoordinatorService {
             message.answer_when(),
             message.attempt.as_ref(),
         );
-        // Decoded receipts take ten times the memory that is counted for them.
+        // Frees the decoded receipts before the wait.
         let (_, caller, _) = request.into_parts();
         let has_key = key.is_some();
         let work = CommitRequest::mixed(transaction, &members, &receipts, &operations);
