@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use tokio::process::Child;
 use unanimo::TestCluster;
 use unanimo_core::Decision;
-use unanimo_harness::{Flavor, MariaDbServer, wait_until, within_patience};
+use unanimo_harness::{Flavor, MariaDbServer, wait_until};
 use unanimo_mariadb::mysql_async::Conn;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 
@@ -68,11 +68,8 @@ impl Shop {
     async fn replace_send(&mut self, comment: &str) {
         let replace =
             format!("drop procedure unanimo_send; create procedure unanimo_send() comment '{comment}' do 0");
-        self.admin.query_drop(replace).await.unwrap();
-        if self.server.flavor() == Flavor::MySql {
-            let grant = "grant set_any_definer, system_user on *.* to one";
-            self.admin.query_drop(grant).await.unwrap();
-        }
+        let mut other_agent = Conn::from_url(self.url("two")).await.unwrap();
+        other_agent.query_drop(replace).await.unwrap();
     }
 }
 
@@ -132,17 +129,9 @@ async fn a_user_who_may_not_replace_a_procedure_gets_the_grant_and_drops_nothing
     for privilege in ["create routine", "alter routine"] {
         let revoke = format!("revoke {privilege} on shop.* from one");
         shop.admin.query_drop(revoke).await.unwrap();
-        let mut refused = agent(&shop.cluster, &shop.url("one"))
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let line = find_in_log(&mut refused, "may not install the procedure").await;
-        assert!(
-            !within_patience("the exit", refused.wait())
-                .await
-                .unwrap()
-                .success()
-        );
+        let mut agent = shop.agent("one").await;
+        let line = find_in_log(&mut agent, "may not install the procedure").await;
+        agent.kill().await.unwrap();
         assert_eq!(count(&mut shop.admin, &send_with("")).await, 1);
         let grant = line.split_once("administrator: ").unwrap().1.split(';').next();
         shop.admin.query_drop(grant.unwrap()).await.unwrap();
@@ -152,11 +141,24 @@ async fn a_user_who_may_not_replace_a_procedure_gets_the_grant_and_drops_nothing
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_may_not_create_the_procedures_is_refused() {
+    let mut shop = Shop::start().await;
+    let revoke = "revoke create routine on shop.* from one";
+    shop.admin.query_drop(revoke).await.unwrap();
+    let mut command = agent(&shop.cluster, &shop.url("one"));
+    let mut refused = command.stderr(Stdio::piped()).spawn().unwrap();
+    let line = find_in_log(&mut refused, "grant create routine").await;
+    assert!(line.starts_with("unanimo-agent: "), "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn joins_go_on_when_the_user_of_the_agents_is_replaced() {
     let mut shop = Shop::start().await;
     let mut old = shop.agent("one").await;
     let _new = shop.agent("two").await;
     old.kill().await.unwrap();
+    let of_old_user = "select 1 from information_schema.routines where definer = 'one@%'";
+    assert_eq!(count(&mut shop.admin, of_old_user).await, 0);
     shop.admin.query_drop("drop user one").await.unwrap();
     let call = shop.join().await;
     shop.commit(call).await;

@@ -4,8 +4,9 @@
 //! a higher version alone, so a procedure has to serve the agents of the release before it.
 //!
 //! `unanimo_join` runs as the user who has created it, its *definer*, so that services need no privilege on
-//! the library's tables. It stops working when that user is dropped. So a starting agent makes its own user
-//! the definer, and a running one does so if the procedure fails.
+//! the library's tables. It stops working when that user is dropped, and MySQL lets few administrators drop
+//! the definer of any procedure. So a starting agent makes its own user the definer of all, and a running one
+//! does so if the join fails.
 //!
 //! On MySQL a prepared branch may hold a lock on a procedure that it has called, and only the starting agent
 //! may be able to end that branch. Even `create procedure if not exists` waits for this lock. So the catalog
@@ -24,10 +25,11 @@ use crate::connections::failure::{code, with_timeout};
 use crate::flavor::Flavor;
 
 const ROUTINES: &str = include_str!("routines.sql");
+const JOIN: &str = "unanimo_join";
 const CREATE: &str = "create procedure ";
 
-/// Reads each procedure's name, its comment, and whether it runs as another user.
-const CATALOG: &str = "select routine_name, routine_comment, security_type = 'DEFINER' and definer <> current_user() \
+/// Reads each procedure's name, its comment, and whether its definer is another user.
+const CATALOG: &str = "select routine_name, routine_comment, definer <> current_user() \
      from information_schema.routines where routine_schema = database() and routine_type = 'PROCEDURE' \
      and routine_name like 'unanimo%' limit 100";
 
@@ -36,8 +38,12 @@ const LOCK: &str = "concat('unanimo_routines/', crc32(database()))";
 
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 const DEADLOCK: u16 = 1213;
-/// The user lacks a privilege for the database, for a procedure, or for the server.
-const DENIED: [u16; 3] = [1044, 1370, 1227];
+/// An agent that takes no lock has created the procedure meanwhile.
+const EXISTS: u16 = 1304;
+/// The user lacks a privilege for the database, or for a procedure.
+const DENIED: [u16; 2] = [1044, 1370];
+/// The procedure's definer is an administrator of MySQL.
+const PRIVILEGED: u16 = 1227;
 /// A procedure's definer does not exist, or may not execute it.
 const NO_DEFINER: [u16; 3] = [1449, 1045, 1370];
 
@@ -48,12 +54,11 @@ enum RoutineError {
          meanwhile, and retries"
     )]
     InUse(&'static str),
-    #[error("the database user may not install the procedure {name}. Run as an administrator: {grant}")]
+    #[error("the database user may not install the procedure {name}. Run as an administrator: {remedy}")]
     Denied {
         name: &'static str,
-        grant: String,
-        /// Whether services cannot do without it.
-        is_needed: bool,
+        remedy: String,
+        is_missing: bool,
         source: mysql_async::Error,
     },
     #[error("cannot check or install the procedures")]
@@ -72,10 +77,8 @@ struct Routine {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Missing,
-    Outdated,
-    BrokenDefiner,
-    /// It works, as long as another user exists.
-    OtherDefiner,
+    /// It is outdated, or has the wrong definer. That stops no start, because tickets may wait for the agent.
+    Replaceable,
 }
 
 /// What to do with a procedure that works, and whose definer is another user.
@@ -121,8 +124,12 @@ impl Routines {
             connection: None,
         };
         if let Err(error) = routines.maintain(target).await {
-            let Some(RoutineError::InUse(_) | RoutineError::Denied { is_needed: false, .. }) =
-                error.downcast_ref()
+            let Some(
+                RoutineError::InUse(_)
+                | RoutineError::Denied {
+                    is_missing: false, ..
+                },
+            ) = error.downcast_ref()
             else {
                 return Err(error);
             };
@@ -179,16 +186,16 @@ async fn find_faults(
         let found = installed.iter().find(|(name, ..)| name == routine.name);
         let fault = match found.map(|(_, comment, is_foreign)| (version_of(comment), *is_foreign)) {
             None => Fault::Missing,
-            Some((version, _)) if version < routine.version => Fault::Outdated,
+            Some((version, _)) if version < routine.version => Fault::Replaceable,
             Some((version, is_foreign)) if version > routine.version || !is_foreign => continue,
-            Some(_) if !has_definer(connection).await? => Fault::BrokenDefiner,
-            Some(_) if other == OtherDefiner::Replace => Fault::OtherDefiner,
+            Some(_) if other == OtherDefiner::Replace => Fault::Replaceable,
+            Some(_) if routine.name == JOIN && !has_definer(connection).await? => Fault::Replaceable,
             Some(_) => continue,
         };
         faults.push((routine, fault));
     }
-    // The first failure is reported, and this one stops no start.
-    faults.sort_by_key(|(_, fault)| *fault == Fault::OtherDefiner);
+    // Only the first failure is reported.
+    faults.sort_by_key(|(_, fault)| *fault != Fault::Missing);
     Ok(faults)
 }
 
@@ -217,21 +224,21 @@ impl Routine {
             return Ok(());
         };
         match code(&source) {
-            Some(LOCK_WAIT_TIMEOUT | DEADLOCK) => Err(RoutineError::InUse(name)),
-            Some(code) if DENIED.contains(&code) => {
+            Some(LOCK_WAIT_TIMEOUT | DEADLOCK | EXISTS) => Err(RoutineError::InUse(name)),
+            Some(code) if DENIED.contains(&code) || code == PRIVILEGED => {
                 let session = connection
                     .query_first("select database(), current_user()")
                     .await?;
                 let (database, user): (String, String) = session.unwrap_or_default();
-                let grant = format!(
-                    "grant create routine, alter routine, execute on `{}`.* to {};",
-                    database.replace('`', "``"),
-                    account(&user)
-                );
+                let (database, user) = (database.replace('`', "``"), account(&user));
+                let remedy = match code {
+                    PRIVILEGED => format!("drop procedure `{database}`.{name};"),
+                    _ => format!("grant create routine, alter routine, execute on `{database}`.* to {user};"),
+                };
                 Err(RoutineError::Denied {
                     name,
-                    grant,
-                    is_needed: fault != Fault::OtherDefiner,
+                    remedy,
+                    is_missing: fault == Fault::Missing,
                     source,
                 })
             }

@@ -26,7 +26,7 @@ use crate::server::{BATCH, Server, TIMEOUT};
 
 const ROUTINES: &str = include_str!("routines.sql");
 
-/// The version that [`ROUTINES`] records, in the comment on `unanimo_join`.
+/// The version of [`ROUTINES`]. The comment on `unanimo_join` records it.
 const VERSION: u32 = 2;
 
 /// The tickets of one participant.
@@ -60,7 +60,8 @@ impl PostgresTickets {
              set_config('search_path', array_to_string(array(select quote_ident(name) from unnest(current_schemas(false)) name) \
              || 'pg_temp'::text, ', '), true); \
              do $install$ begin if coalesce(substring(obj_description(to_regprocedure('unanimo_join(text, text)'), 'pg_proc') \
-             from '^version ([0-9]+)$')::int, 0) <= {VERSION} then\n{ROUTINES} end if; end $install$; commit"
+             from '^version ([0-9]+)$')::int, 0) <= {VERSION} then\n{ROUTINES} \
+             comment on function unanimo_join is 'version {VERSION}'; end if; end $install$; commit"
         );
         server.rows(&install).await.map_err(|error| {
             let error = unanimo_core::error_chain(&error);

@@ -77,5 +77,4 @@ begin
     values (nullif(current_setting('unanimo.transaction', true), '')::uuid, id, topic, key, kind, coalesce(payload, ''));
 end $$;
 
-comment on function unanimo_join is 'version 2';
 grant execute on function unanimo_issue, unanimo_join, unanimo_send to public;
