@@ -20,6 +20,9 @@ use crate::connection::{Connection, RequestError};
 /// The longest time for which Pub/Sub keeps a message.
 const MAX_RETENTION: Duration = Duration::from_hours(31 * 24);
 
+/// The name by which the environment accepts a shorter retention.
+const RETENTION: &str = "message_retention_duration";
+
 /// A subscription with safe settings.
 pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
     let mut subscription = Subscription::new()
@@ -28,7 +31,10 @@ pub(crate) fn safe_subscription(name: &str, topic: &str) -> Subscription {
         .set_enable_message_ordering(true)
         // A policy without a period never expires.
         .set_expiration_policy(ExpirationPolicy::new());
-    subscription.message_retention_duration = MAX_RETENTION.try_into().ok();
+    // An emulator may refuse the longest retention, so accepting the loss leaves the server's default.
+    if refuse_setting(RETENTION, "").is_err() {
+        subscription.message_retention_duration = MAX_RETENTION.try_into().ok();
+    }
     subscription
 }
 
@@ -117,7 +123,7 @@ fn short_retention(subscription: &Subscription) -> Option<(&'static str, String)
         "{name} drops unread messages before 31 days have passed, and tells no consumer. Run `gcloud pubsub subscriptions update {name} \
          --message-retention-duration=31d`"
     );
-    Some(("message_retention_duration", problem))
+    Some((RETENTION, problem))
 }
 
 /// The settings that both sides refuse, each with its problem.

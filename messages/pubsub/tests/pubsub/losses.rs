@@ -12,7 +12,7 @@ use unanimo_harness::{rerun_test, wait_until};
 use unanimo_messages::Publisher as _;
 use unanimo_messages_pubsub::{PubSubOptions, PubSubSubscriber};
 
-use crate::admin::{default_subscription, nobody, safe_subscription};
+use crate::admin::{default_subscription, nobody, safe_subscription, subscriptions};
 use crate::server::{
     create, create_subscription, create_topic, delete_subscription, endpoint, options, publisher, subscriber,
 };
@@ -231,4 +231,29 @@ async fn the_environment_accepts_a_loss_by_its_name() {
             .await
             .is_err()
     );
+}
+
+/// Google's fake refuses a subscription with the longest retention.
+#[tokio::test]
+async fn a_subscriber_that_accepts_a_short_retention_asks_for_none() {
+    let (variable, accepted) = ("UNANIMO_ACCEPT_DATA_LOSS", "message_retention_duration");
+    if std::env::var(variable).as_deref() != Ok(accepted) {
+        let test = "a_subscriber_that_accepts_a_short_retention_asks_for_none";
+        return rerun_test(test, &[(variable, accepted)]).unwrap();
+    }
+    create_topic("emulated").await;
+    let (mut subscriber, publisher) = (subscriber("emulated"), publisher());
+    let sent = message("emulated", "a", 0);
+    wait_until("the subscription", async || {
+        publisher.publish(&sent).await.is_ok()
+    })
+    .await;
+    settle_in_order(0..1, &mut subscriber).await;
+    let request = subscriptions(&endpoint()).await.get_subscription();
+    let created = request
+        .set_subscription("projects/shop/subscriptions/emulated")
+        .send()
+        .await;
+    let retention = created.unwrap().message_retention_duration;
+    assert_eq!(retention.map(|period| period.seconds()), Some(7 * 24 * 3600));
 }
