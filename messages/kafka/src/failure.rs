@@ -33,7 +33,8 @@ pub(crate) fn is_rebalance(code: Code) -> bool {
 pub(crate) fn topic_failure(code: Code, topic: &str) -> Failure {
     match code {
         Code::UnknownTopicOrPartition | Code::UnknownTopic => Failure::Refused(format!(
-            "Kafka has no topic {topic}: create it, for example with kafka-topics.sh --create --topic {topic} --partitions 12"
+            "Kafka has no topic {topic}: create it, for example with kafka-topics.sh --create --topic {topic} --partitions 12, \
+             and on a single broker add --config flush.messages=1"
         )),
         Code::TopicAuthorizationFailed | Code::ClusterAuthorizationFailed => Failure::Refused(format!(
             "Kafka denies access to the topic {topic}: give the user Write to publish, or Read to subscribe, with kafka-acls.sh --add \

@@ -25,7 +25,7 @@ use crate::client::{Client, Context, REQUEST_TIMEOUT};
 use crate::failure::code;
 use crate::native::{self, Description};
 use crate::offsets::{Offsets, Subscription};
-use crate::progress::{Cursor, Hold, KafkaReceipt, NO_EPOCH, Position, Progress};
+use crate::progress::{Cursor, Hold, KafkaReceipt, NO_EPOCH, Position, Progress, Until};
 use crate::record;
 use crate::topic::{check_id, check_name};
 
@@ -180,6 +180,7 @@ pub(crate) async fn follow(
     select! {
         ended = member.read(&mut rebalances) => ended.map(|never| match never {}),
         ended = member.watch_topic() => ended.map(|never| match never {}),
+        never = member.resolve_holds() => match never {},
         () = deliveries.closed() => {
             member.hand_over().await;
             Ok(())
@@ -290,8 +291,7 @@ impl Member<'_> {
                 partition,
                 "partitions were added; waiting for the older messages of the others"
             );
-            let time_ms = record.timestamp().to_millis().unwrap_or(0).max(0);
-            let until = self.offsets.older_than(time_ms, partition).await?;
+            let until = Until::Time(record.timestamp().to_millis().unwrap_or(0).max(0));
             self.progress
                 .hold((partition, record.offset()), Hold { layout, until });
         }
@@ -312,14 +312,35 @@ impl Member<'_> {
         Ok(())
     }
 
+    /// Looks up the offsets for which holds wait. That needs the leaders of all partitions, so it runs beside
+    /// the reading, and a failure only prolongs the hold.
+    async fn resolve_holds(&self) -> Infallible {
+        loop {
+            sleep(COMMIT_INTERVAL).await;
+            for (partition, time_ms) in self.progress.unresolved_holds() {
+                match self.offsets.older_than(time_ms, partition).await {
+                    Ok(offsets) => self.progress.resolve_hold(partition, time_ms, offsets),
+                    Err(error) => {
+                        let topic = &self.offsets.subscription.topic;
+                        tracing::warn!(
+                            topic,
+                            partition,
+                            %error,
+                            "cannot find the older messages of the other partitions; retrying"
+                        );
+                        sleep(CHECK_INTERVAL).await;
+                    }
+                }
+            }
+        }
+    }
+
     async fn release_holds(&self) -> Result<(), Failure> {
         if !self.progress.has_hold() {
             return Ok(());
         }
-        let committed = self.offsets.committed().await?;
-        let is_reached = |(partition, offset): &Position| {
-            committed.get(partition).map_or(0, |known| known.cursor.offset) >= *offset
-        };
+        let acknowledged = self.offsets.acknowledged().await?;
+        let is_reached = |(partition, offset): &Position| acknowledged.get(partition).unwrap_or(&0) >= offset;
         self.seek(self.progress.release(is_reached)).await
     }
 

@@ -117,8 +117,8 @@ pub(crate) struct Offsets<'a> {
 
 /// An offset of the group.
 #[derive(Clone, Copy)]
-pub(crate) struct Committed {
-    pub(crate) cursor: Cursor,
+struct Committed {
+    cursor: Cursor,
     /// Whether it lacks a [`NOTE`], as if an operator or a mirror has set it.
     is_foreign: bool,
 }
@@ -174,6 +174,12 @@ impl Offsets<'_> {
             }
             cursors.push(cursor);
         }
+        if let Some(store) = &self.subscription.store
+            && !store.has(&self.count_log()).await.map_err(unavailable)?
+        {
+            self.store(&self.count_log(), self.topic.partitions.into())
+                .await?;
+        }
         // Outlasts the topic, for `first_offsets`.
         self.store(&self.subscription.topic, 0).await?;
         Ok(cursors)
@@ -183,12 +189,28 @@ impl Offsets<'_> {
     async fn resume_stored(
         &self,
         store: &OffsetStore,
-        cursor: Cursor,
+        mut cursor: Cursor,
         committed: Option<Committed>,
     ) -> Result<Cursor, Failure> {
         let partition = cursor.partition;
         let (log, epochs) = (self.log(partition), self.epoch_log(partition));
-        match (store.resume_at(&log).await.map_err(unavailable)?, committed) {
+        let stored = store.resume_at(&log).await.map_err(unavailable)?;
+        match stored {
+            Some(STOPPED) => {}
+            // Only the group has the layout, and it is not that of an earlier offset.
+            Some(offset) if committed.is_none() || offset < cursor.offset => cursor.layout = 0,
+            // The database was restored to before the partition was added, and lacks all its effects.
+            None if committed.is_none_or(|own| !own.is_foreign)
+                && self.is_added(store, partition).await? =>
+            {
+                cursor = Cursor {
+                    layout: 0,
+                    ..self.cursor((partition, 0))
+                };
+            }
+            Some(_) | None => {}
+        }
+        match (stored, committed) {
             // The flag has expired with the group's offsets.
             (Some(STOPPED), None) => {
                 let cause = format!("partition {partition} has been waiting for an operator");
@@ -222,6 +244,30 @@ impl Offsets<'_> {
                 })
             }
         }
+    }
+
+    /// Whether a partition was added after the database had received its first offsets of this topic.
+    async fn is_added(&self, store: &OffsetStore, partition: i32) -> Result<bool, Failure> {
+        let count = store
+            .read_checkpoint(&self.count_log())
+            .await
+            .map_err(unavailable)?;
+        Ok(count.is_some_and(|count| count <= partition.into()))
+    }
+
+    /// The offsets before which all messages are acknowledged, by partition. After a restore the group's
+    /// offset is too high until the partition's member has committed, so the stored one counts, too.
+    pub(crate) async fn acknowledged(&self) -> Result<BTreeMap<i32, i64>, Failure> {
+        let mut offsets = BTreeMap::new();
+        for (partition, committed) in self.committed().await? {
+            let mut offset = committed.cursor.offset;
+            if let Some(store) = &self.subscription.store {
+                let stored = store.read_checkpoint(&self.log(partition)).await;
+                offset = offset.min(stored.map_err(unavailable)?.unwrap_or(0));
+            }
+            offsets.insert(partition, offset);
+        }
+        Ok(offsets)
     }
 
     /// Stores the leader epoch of a partition's latest record, before any offset that covers this record.
@@ -357,6 +403,11 @@ impl Offsets<'_> {
         format!("{}/epoch", self.log(partition))
     }
 
+    /// The name under which the database has the number of partitions with which it has begun.
+    fn count_log(&self) -> String {
+        format!("{}/{:032x}/partitions", self.subscription.topic, self.topic.id)
+    }
+
     /// A cursor before which nothing is known to have been read.
     fn cursor(&self, (partition, offset): Position) -> Cursor {
         Cursor {
@@ -381,7 +432,9 @@ impl Offsets<'_> {
                 layout,
                 ..cursor
             };
-            return (id == self.topic.id).then_some(Committed {
+            // Brokers before Kafka 2.8 report no id, so an upgrade changes it.
+            let is_same_topic = id == self.topic.id || id == 0 || self.topic.id == 0;
+            return is_same_topic.then_some(Committed {
                 cursor,
                 is_foreign: false,
             });
@@ -393,7 +446,7 @@ impl Offsets<'_> {
     }
 
     /// The group's offsets, by partition. Fails if one has a stop flag.
-    pub(crate) async fn committed(&self) -> Result<BTreeMap<i32, Committed>, Failure> {
+    async fn committed(&self) -> Result<BTreeMap<i32, Committed>, Failure> {
         let all: Vec<Position> = (0..self.topic.partitions)
             .map(|partition| (partition, 0))
             .collect();
@@ -433,8 +486,11 @@ impl Offsets<'_> {
 
     async fn commit_cursors(&self, cursors: &[Cursor]) -> Result<bool, Failure> {
         let (cluster, id) = (&self.cluster, self.topic.id);
-        let note =
-            |Cursor { epoch, layout, .. }: &Cursor| format!("{NOTE} {cluster} {id:032x} {epoch} {layout}");
+        let note = |Cursor { epoch, layout, .. }: &Cursor| {
+            // A producer may have copied the header from a larger topic, which would hide a later growth.
+            let layout = self.topic.partitions.min(*layout);
+            format!("{NOTE} {cluster} {id:032x} {epoch} {layout}")
+        };
         let notes: Vec<String> = cursors.iter().map(note).collect();
         let offsets: Vec<Position> = cursors.iter().map(Cursor::position).collect();
         self.commit(&offsets, notes).await

@@ -32,8 +32,15 @@ impl Cursor {
 #[derive(Debug)]
 pub(crate) struct Hold {
     pub(crate) layout: i32,
-    /// The offsets that the group has to commit first.
-    pub(crate) until: Vec<Position>,
+    pub(crate) until: Until,
+}
+
+/// What the group has to acknowledge before a hold ends.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Until {
+    /// The records of the other partitions before this time, whose offsets are not looked up yet.
+    Time(i64),
+    Offsets(Vec<Position>),
 }
 
 /// The deliveries to a member of the group. Kafka stores a single offset for each partition, so an
@@ -131,10 +138,30 @@ impl Progress {
         self.partitions().values().any(|known| known.hold.is_some())
     }
 
+    /// The held partitions whose offsets are not looked up yet, each with its time.
+    pub(crate) fn unresolved_holds(&self) -> Vec<(i32, i64)> {
+        let unresolved = |(partition, known): (&i32, &Partition)| match known.hold.as_ref()?.until {
+            Until::Time(time_ms) => Some((*partition, time_ms)),
+            Until::Offsets(_) => None,
+        };
+        self.partitions().iter().filter_map(unresolved).collect()
+    }
+
+    /// Replaces the time of a hold by its offsets, unless the hold has ended during the look-up.
+    pub(crate) fn resolve_hold(&self, partition: i32, time_ms: i64, offsets: Vec<Position>) {
+        if let Some(Partition { hold: Some(hold), .. }) = self.partitions().get_mut(&partition)
+            && hold.until == Until::Time(time_ms)
+        {
+            hold.until = Until::Offsets(offsets);
+        }
+    }
+
     /// Ends the holds all of whose offsets the group has reached. The client has to seek to the result.
     pub(crate) fn release(&self, is_reached: impl Fn(&Position) -> bool) -> Vec<Cursor> {
         self.select(|_, known| {
-            let hold = known.hold.take_if(|hold| hold.until.iter().all(&is_reached))?;
+            let hold = known.hold.take_if(
+                |hold| matches!(&hold.until, Until::Offsets(offsets) if offsets.iter().all(&is_reached)),
+            )?;
             (known.layout, known.is_seeking) = (hold.layout, true);
             Some(known.next)
         })
@@ -283,12 +310,17 @@ mod tests {
             (0, 5),
             Hold {
                 layout: 3,
-                until: vec![(1, 7)],
+                until: Until::Time(100),
             },
         );
         assert!(progress.deliver((0, 6), 0).is_none());
         progress.skip_to((0, 7));
         assert_eq!(positions(progress.to_commit()), [(0, 5)]);
+        // A look-up for an earlier hold does not count.
+        progress.resolve_hold(0, 99, Vec::new());
+        assert!(progress.release(|_| true).is_empty());
+        assert_eq!(progress.unresolved_holds(), [(0, 100)]);
+        progress.resolve_hold(0, 100, vec![(1, 7)]);
         assert!(progress.release(|_| false).is_empty());
         assert_eq!(positions(progress.release(|_| true)), [(0, 5)]);
         assert!(!progress.needs_hold(0, 3) && progress.deliver((0, 5), 0).is_some());

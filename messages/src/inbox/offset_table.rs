@@ -77,7 +77,7 @@ pub(super) type TableFuture<'a, T> = BoxFuture<'a, Result<T, BoxError>>;
 
 /// Hides the type of the database from subscribers.
 pub(super) trait OffsetTable: Send + Sync {
-    fn has_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, bool>;
+    fn read_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>>;
 
     /// Advances the checkpoint over the ranges that follow it, and returns it.
     fn resume<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>>;
@@ -106,8 +106,11 @@ pub(super) async fn store(sql: &mut impl Sql, consumer: &str, offset: &Offset) -
 }
 
 impl<D: Database> OffsetTable for DatabasePool<D> {
-    fn has_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, bool> {
-        Box::pin(async move { Ok(!self.query(&READ_CHECKPOINT, &key).await?.is_empty()) })
+    fn read_checkpoint<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>> {
+        Box::pin(async move {
+            let found = self.query(&READ_CHECKPOINT, &key).await?;
+            Ok(found.first().map(|row| row.integer(0)))
+        })
     }
 
     fn resume<'a>(&'a self, key: OffsetKey<'a>) -> TableFuture<'a, Option<i64>> {

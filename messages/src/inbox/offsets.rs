@@ -60,8 +60,18 @@ impl OffsetStore {
     ///
     /// The database is unavailable, or lacks the table.
     pub async fn has(&self, log: &str) -> Result<bool, BoxError> {
+        Ok(self.read_checkpoint(log).await?.is_some())
+    }
+
+    /// A partition's checkpoint. Unlike [`resume_at`](Self::resume_at) it writes nothing, so any member may
+    /// call it.
+    ///
+    /// # Errors
+    ///
+    /// The database is unavailable, or lacks the table.
+    pub async fn read_checkpoint(&self, log: &str) -> Result<Option<i64>, BoxError> {
         let log = bounded(log.to_owned());
-        with_retry(|| self.table.has_checkpoint(self.key(&log))).await
+        with_retry(|| self.table.read_checkpoint(self.key(&log))).await
     }
 
     /// The offset of the first message whose effects may be missing in the database. None if the partition

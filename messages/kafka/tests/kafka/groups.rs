@@ -6,21 +6,23 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rdkafka::admin::{AdminOptions, NewPartitions};
+use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::time::timeout;
 use unanimo_broker_suite::guarantees::{receive_nth, settle_in_order};
 use unanimo_broker_suite::outcomes::publish;
 use unanimo_broker_suite::support::{TIMEOUT, message, next_delivery, number, receive};
-use unanimo_harness::wait_until;
-use unanimo_messages::Subscriber as _;
+use unanimo_harness::{KafkaBroker, fresh_folder, wait_until};
+use unanimo_messages::{Database as _, Inbox, Subscriber as _};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher, KafkaSubscriber};
 
-use crate::admin::{admin, until_led};
+use crate::admin::{self, admin, config, until_led};
 use crate::server::{
-    SERVER, create_filled_topic, create_topic, next_number, options, options_at, publisher, subscribe,
-    until_committed, until_outcome,
+    QUICK, SERVER, create_filled_topic, create_topic, next_number, options, options_at, producer, publisher,
+    send, subscribe, until_committed, until_committed_at, until_outcome,
 };
+use crate::stored_offsets::create_schema;
 
 #[tokio::test]
 async fn redelivery_starts_at_the_first_unacknowledged_message() {
@@ -171,7 +173,6 @@ async fn a_running_subscriber_reads_an_added_partition() {
 /// Keys move to the added partitions, and between the old ones, while their earlier messages are unread.
 #[tokio::test]
 async fn added_partitions_keep_the_order_of_each_key() {
-    const KEYS: usize = 24;
     let name = "regrouped";
     create_topic(name, 2).await;
     let first = subscribe(options(), name);
@@ -180,9 +181,7 @@ async fn added_partitions_keep_the_order_of_each_key() {
 
     let rounds = Cell::new(0);
     let publish_round = async |publisher: &KafkaPublisher| {
-        for key in 0..KEYS {
-            until_outcome(publisher, &message(name, &key.to_string(), rounds.get()), None).await;
-        }
+        publish_keys(publisher, name, rounds.get()).await;
         rounds.update(|n| n + 1);
     };
     publish_round(&publisher()).await;
@@ -199,9 +198,114 @@ async fn added_partitions_keep_the_order_of_each_key() {
     .await;
 
     let mut subscribers = [subscribe(options(), name), subscribe(options(), name)];
+    settle_rounds(&mut subscribers, rounds.get()).await;
+}
+
+/// A backup from before the growth has neither the added partition nor the layouts.
+#[tokio::test]
+async fn added_partitions_keep_the_order_after_a_restore_and_without_the_offsets_of_the_group() {
+    let name = "rewound";
+    create_topic(name, 2).await;
+    let database = create_schema(name).await;
+    let sql = database.connect().await.unwrap();
+    let subscribe = |group| {
+        KafkaSubscriber::with_offsets(options(), name, group, Inbox::new(name).offsets(database.clone()))
+    };
+    let first = subscribe(name);
+    until_committed(name, 0).await;
+    wait_until("the stored offsets", async || {
+        let topic = "select from unanimo_inbox_offsets where log = $1";
+        !sql.query(topic, &[&name]).await.unwrap().is_empty()
+    })
+    .await;
+    first.close().await;
+    let backup = "create table backup as table unanimo_inbox_offsets";
+    sql.batch_execute(backup).await.unwrap();
+
+    publish_keys(&publisher(), name, 0).await;
+    grow(name, 3).await;
+    publish_keys(&publisher(), name, 1).await;
+    for group in [name, name, "expired"] {
+        let mut subscribers = [subscribe(group), subscribe(group)];
+        settle_rounds(&mut subscribers, 2).await;
+        for subscriber in subscribers {
+            subscriber.close().await;
+        }
+        let restore = "delete from unanimo_inbox_offsets; insert into unanimo_inbox_offsets table backup";
+        sql.batch_execute(restore).await.unwrap();
+    }
+}
+
+/// A producer has copied the header from a record of a larger topic.
+#[tokio::test]
+async fn a_copied_number_of_partitions_does_not_hide_a_later_growth() {
+    let name = "copied";
+    create_topic(name, 1).await;
+    let mut first = subscribe(options(), name);
+    send(&producer(&[]), name, b"a", &[("unanimo-partitions", b"12")], "").await;
+    let delivery = receive(&mut first).await;
+    first.acknowledge(vec![delivery.receipt]).await.unwrap();
+    until_committed(name, 1).await;
+    first.close().await;
+
+    grow(name, 2).await;
+    // Keys move back to the first partition only in a second growth.
+    publish_keys(&publisher(), name, 0).await;
+    grow(name, 3).await;
+    publish_keys(&publisher(), name, 1).await;
+    settle_rounds(&mut [subscribe(options(), name), subscribe(options(), name)], 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_a_partition_without_a_leader_does_not_stop_the_others() {
+    let name = "leaderless";
+    let first = KafkaBroker::start(&fresh_folder(), &QUICK).unwrap();
+    let address = first.address();
+    admin::create_topic(&address, name, 1, 1, &[]).await;
+    // The group's offsets stay on the first broker.
+    let subscriber = subscribe(options_at(&address), name);
+    until_committed_at(&address, name, 0).await;
+    subscriber.close().await;
+    let mut second = first.start_peer(&fresh_folder(), 2).unwrap();
+    let added = NewPartitions::new(name, 3).assign(&[&[2], &[1]]);
+    let grown = admin(&address)
+        .create_partitions([&added], &AdminOptions::new())
+        .await;
+    grown.unwrap().remove(0).unwrap();
+    until_led(&address, name, 3).await;
+    second.kill().unwrap();
+
+    let producer: FutureProducer = config(&address).create().unwrap();
+    let send = async |partition| {
+        let record = FutureRecord::to(name).partition(partition).key("a").payload("");
+        producer.send(record, TIMEOUT).await.unwrap();
+    };
+    send(2).await;
+    let mut subscriber = subscribe(options_at(&address), name);
+    for offset in 1..3 {
+        send(0).await;
+        let delivery = receive(&mut subscriber).await;
+        subscriber.acknowledge(vec![delivery.receipt]).await.unwrap();
+        until_committed_at(&address, name, offset).await;
+    }
+    second.restart().unwrap();
+    // Only the record of the third partition is left.
+    let held = async { while subscriber.receive().await.is_err() {} };
+    timeout(TIMEOUT, held).await.unwrap();
+}
+
+const KEYS: usize = 24;
+
+async fn publish_keys(publisher: &KafkaPublisher, topic: &str, round: usize) {
+    for key in 0..KEYS {
+        until_outcome(publisher, &message(topic, &key.to_string(), round), None).await;
+    }
+}
+
+/// Acknowledges these rounds of [`publish_keys`], and asserts the order of each key.
+async fn settle_rounds([one, other]: &mut [KafkaSubscriber; 2], rounds: usize) {
     let mut next = HashMap::<String, usize>::new();
-    while next.values().sum::<usize>() < KEYS * rounds.get() {
-        let [one, other] = &mut subscribers;
+    while next.values().sum::<usize>() < KEYS * rounds {
         let delivery = tokio::select! {
             delivery = receive(one) => delivery,
             delivery = receive(other) => delivery,

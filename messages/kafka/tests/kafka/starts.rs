@@ -132,11 +132,16 @@ async fn a_late_commit_does_not_skip_the_messages_of_a_recreated_topic() {
     commit(name).await;
     assert_eq!(next_number(&mut subscribe(options(), name)).await, 10);
 
+    // The brokers had no topic ids before their upgrade.
+    let note = late.elements()[0].metadata().to_owned();
+    let id = note.split(' ').nth(2).unwrap();
+    late.elements()[0].set_metadata(note.replace(id, "0"));
+    commit("upgraded").await;
+    let mut upgraded = KafkaSubscriber::new(options(), name, "upgraded");
+    assert_eq!(next_number(&mut upgraded).await, 12);
+
     // A mirror translates the offset, and copies the metadata of the other cluster.
-    let copied = late.elements()[0]
-        .metadata()
-        .replace("unanimo-cluster", "another");
-    late.elements()[0].set_metadata(copied);
+    late.elements()[0].set_metadata(note.replace("unanimo-cluster", "another"));
     commit("mirrored").await;
     let mut mirrored = KafkaSubscriber::new(options(), name, "mirrored");
     assert_eq!(next_number(&mut mirrored).await, 12);
