@@ -14,6 +14,7 @@ from uuid import uuid4
 import pytest
 
 import unanimo
+from unanimo import _serving
 
 ROOT = Path(__file__).parent.parent
 
@@ -68,6 +69,35 @@ def test_numbers_arrive_with_their_digits() -> None:
     assert isinstance(state, unanimo.Committed)
     exact = map(Decimal, ["0.12345678901234567890", "9007199254740993.0", "1e400", "1e-400"])
     assert state.result == [9007199254740993, *exact, 0.1, 1.1]
+
+
+def test_a_decimal_is_sent_with_its_digits() -> None:
+    value = [Decimal("0.12345678901234567890"), {"a": Decimal("-1e400")}, "1.5"]
+    bodies = []
+
+    class Node(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            bodies.append(self.rfile.read(int(self.headers["content-length"])))
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(b'{"outcome":"committed","transaction":"t","results":{}}')
+
+    with HTTPServer(("127.0.0.1", 0), Node) as node:
+        threading.Thread(target=node.serve_forever, args=[0.01], daemon=True).start()
+        client = unanimo.Client(coordinators=f"127.0.0.1:{node.server_port}")
+        unanimo.submit({"wallet/debit": value}, key="a", timeout=120, client=client)
+        node.shutdown()
+    digits = '[0.12345678901234567890,{"a":-1E+400},"1.5"]'
+    assert digits.encode() in bodies[0]
+    refusal = unanimo.Refusal(value)
+    assert str(refusal) == digits
+    assert f'"refusal":{digits}'.encode() in _serving.failed(refusal).body
+
+
+@pytest.mark.parametrize("number", [*map(Decimal, ["NaN", "sNaN", "Infinity", "-Infinity"]), float("nan")])
+def test_a_number_that_json_lacks_is_refused(number: object) -> None:
+    with pytest.raises(ValueError, match="JSON"):
+        unanimo.Refusal([number])
 
 
 def test_a_silent_node_leaves_the_outcome_unknown() -> None:

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from . import _settings
 from ._errors import Rejected, Unknown, UsageError
+from ._json import dumps
 from ._node import Node, tls_context
 from ._outcome import Answer
 
@@ -84,7 +85,7 @@ class Client:
         transaction: str | None = None,
     ) -> Answer:
         """Returns the answer of status 200 for a path below /v1/transactions, or raises `Rejected` or `Unknown`."""
-        content = None if body is None else json.dumps(body, allow_nan=False).encode()
+        content = None if body is None else dumps(body).encode()
         headers = {"content-type": "application/json"} if content else {}
         if key and content:
             headers["idempotency-key"] = '"' + key.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -1,7 +1,8 @@
 """The exceptions. The class says what may be concluded, and the text names the remedy."""
 
-import json
 from typing import TYPE_CHECKING, Any
+
+from ._json import dumps
 
 if TYPE_CHECKING:
     from ._outcome import Committed
@@ -23,7 +24,7 @@ class Refusal(Error):
     """A service or an initiator says No, with a JSON value. `unanimo.refuse` raises it."""
 
     def __init__(self, value: object) -> None:
-        super().__init__(json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False))
+        super().__init__(dumps(value, ensure_ascii=False))
         self.value = value
 
 

@@ -1,7 +1,6 @@
 """Interactive transactions: the application calls services and joins databases, and the node judges the replies."""
 
 import asyncio
-import json
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, suppress
@@ -10,6 +9,7 @@ from typing import Self
 from . import _guards
 from ._client import Client, Key, answer_within, backoff, default_client, in_thread, milliseconds, parse_key
 from ._errors import Aborted, AlreadyCommitted, Refusal, Rejected, Unknown, UsageError
+from ._json import dumps
 from ._outcome import Answer, Committed, committed, outcome
 from ._scope import Record, Scope, check_outside, entered
 from ._wire import Context
@@ -93,7 +93,7 @@ class Transaction:
         if self._key:
             fields["result"] = self.result
         try:
-            json.dumps(self.result, allow_nan=False)
+            dumps(self.result)
             answer = self._end("commit", self._calls(record, None), fields)
         except Rejected, TypeError, ValueError:
             # No commit has been accepted, so the services would keep their locks until the deadline.

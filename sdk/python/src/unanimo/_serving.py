@@ -4,13 +4,13 @@ Frameworks run code after they have replied, such as a teardown that commits a s
 reply of a transaction's call until the application has returned, and its reports cover that code, too.
 """
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 
 from . import _wire
 from ._errors import Refusal
+from ._json import dumps
 from ._scope import Scope
 from ._wire import Context, Failure
 
@@ -85,4 +85,4 @@ def failed(error: Exception) -> Problem:
 
 
 def _problem(status: HTTPStatus, **fields: object) -> Problem:
-    return Problem(status, json.dumps({"status": status, "title": status.phrase} | fields).encode())
+    return Problem(status, dumps({"status": status, "title": status.phrase} | fields).encode())
