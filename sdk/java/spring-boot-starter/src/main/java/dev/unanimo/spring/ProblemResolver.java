@@ -7,7 +7,9 @@ import dev.unanimo.http.Problem;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Locale;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.web.servlet.HandlerExceptionResolver;
@@ -53,6 +55,7 @@ final class ProblemResolver implements HandlerExceptionResolver {
             case 503 -> LOG.warn(event + " error=" + thrown);
             default -> LOG.error(event, thrown);
         }
+        discardBody(response);
         if (problem.status() == 503) {
             response.setHeader("Retry-After", "1");
         }
@@ -62,5 +65,21 @@ final class ProblemResolver implements HandlerExceptionResolver {
             LOG.debug("the client has gone", e);
         }
         return new ModelAndView();
+    }
+
+    /** Only a reset frees a response whose writer the handler has taken. It also removes the headers of filters, such as CORS. */
+    private static void discardBody(HttpServletResponse response) {
+        var kept = new LinkedHashMap<String, List<String>>();
+        for (String name : response.getHeaderNames()) {
+            kept.put(name.toLowerCase(Locale.ROOT), List.copyOf(response.getHeaders(name)));
+        }
+        List.of("content-type", "content-length", "content-encoding").forEach(kept::remove);
+        response.reset();
+        kept.forEach((name, values) -> {
+            // Some containers restore their own headers in a reset.
+            if (!response.containsHeader(name)) {
+                values.forEach(value -> response.addHeader(name, value));
+            }
+        });
     }
 }

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import dev.unanimo.TransactionAbortedException;
 import dev.unanimo.Unanimo;
 import dev.unanimo.UnanimoException;
+import jakarta.servlet.http.HttpServletResponse;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.URI;
@@ -59,6 +60,14 @@ class ProblemResolverTest {
             } catch (UnanimoException e) {
                 throw new CompletionException(e);
             }
+        }
+
+        @PostMapping("/begun")
+        void begun(HttpServletResponse response) throws IOException {
+            response.setHeader("Access-Control-Allow-Origin", "*");
+            response.setContentLength(10);
+            response.getWriter().write("private");
+            order();
         }
 
         @PostMapping("/cut")
@@ -113,6 +122,14 @@ class ProblemResolverTest {
         assertProblem(reply, status, effect);
         assertEquals(refusal, JsonMapper.shared().readTree(reply.body()).path("refusal").toString());
         assertEquals(status == 503, reply.headers().firstValue("Retry-After").isPresent());
+    }
+
+    @Test
+    void aProblemReplacesABegunBodyAndKeepsOtherHeaders() throws Exception {
+        PEER.ending.set(ABORT + "\"cause\":\"refused\",\"refusal\":1}");
+        var reply = post("/begun");
+        assertProblem(reply, 409, "abort");
+        assertEquals(List.of("*"), reply.headers().allValues("Access-Control-Allow-Origin"));
     }
 
     @Test
