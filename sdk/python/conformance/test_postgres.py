@@ -215,3 +215,16 @@ def test_a_report_has_only_the_code_of_a_deferred_trigger(connection: Connection
     assert failure
     assert "P0001" in failure.text
     assert "ann@" not in failure.text
+
+
+def test_a_message_keeps_a_text_as_its_payload_and_a_number_as_its_key(connection: Connection) -> None:
+    connection.execute(
+        "create table sent (key text, payload bytea); "
+        "create function unanimo_send(text, text, text, bytea) returns void "
+        "language sql as 'insert into sent values ($2, $4)'"
+    )
+    payload, uuid = r'{"path": "C:\\dir", "name": "é"}', uuid4()
+    unanimo.send(connection, topic="orders", key=7, type="placed", payload=payload)
+    unanimo.send(connection, topic="orders", key=uuid, type="placed", payload=payload)
+    sent = connection.execute("select * from sent").fetchall()
+    assert sent == [("7", payload.encode()), (str(uuid), payload.encode())]
