@@ -212,7 +212,7 @@ mod tests {
             ("spiffe://demo/client/a/may-use/", "participant name \"\""),
             ("spiffe://demo/client/a/may-use/b/", "participant name \"\""),
             ("spiffe://demo/client/a/may-not-use/b", "no such role"),
-            ("spiffe://demo/client/a?may-use=b", "client name \"a?may-use=b\""),
+            ("spiffe://demo/client/a?may-use=b", "client name \"<not shown"),
         ] {
             let error = uri.parse::<Principal>().unwrap_err().to_string();
             assert!(error.contains(reason) && error.contains(uri), "{uri}: {error}");

@@ -103,7 +103,7 @@ mod tests {
     fn a_coordinator_reads_its_configuration() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("node.toml");
-        let data = Path::new("/a \"quoted\" folder");
+        let data = Path::new("/ann's \\ folder");
         let config = NodeConfig {
             cluster: "test",
             node: 2,
