@@ -56,14 +56,20 @@ async fn connect_patiently(url: &str, participant: &ParticipantOptions) -> Postg
     Postgres::connect_with(options).await.unwrap()
 }
 
+/// Retries once, because the server may still run a crashed run's statement that kills the connections of all
+/// other runs.
+async fn connect_after_crash(options: Options) -> Postgres {
+    match Postgres::connect_with(options.clone()).await {
+        Ok(postgres) => postgres,
+        Err(_) => Postgres::connect_with(options).await.unwrap(),
+    }
+}
+
 pub(crate) async fn connect_batching<R: BatchReservation<Connection>>(
     options: Options,
     service: R,
 ) -> Manager<R> {
-    Postgres::connect_with(options)
-        .await
-        .unwrap()
-        .batch_reservation(service)
+    connect_after_crash(options).await.batch_reservation(service)
 }
 
 /// Takes the strongest lock on `accounts` that a prepared transaction can hold.
@@ -87,11 +93,7 @@ pub(crate) async fn is_accepted(world: &World, statement: &str) -> bool {
 }
 
 pub(crate) async fn connect_escrow(options: Options, escrow: Escrow) -> Result<Manager<Escrow>, EscrowError> {
-    Postgres::connect_with(options)
-        .await
-        .unwrap()
-        .escrow(escrow)
-        .await
+    connect_after_crash(options).await.escrow(escrow).await
 }
 
 /// An operation for a prepared transaction.
