@@ -83,6 +83,7 @@ pub(super) async fn write<D: Connector>(server: &Server) -> DatabaseFacts {
 async fn write_dead_letters(database: &impl Connector, headers: &Headers) {
     let (broker, subscription) = Broker::new();
     let consumer = consume(database, subscription, true);
+    #[allow(clippy::result_large_err)]
     let letter = |id| Ok(with_headers(id, headers));
     for delivery in [letter("dead 1"), letter("dead 2"), Err(unreadable(headers))] {
         broker.deliver(delivery);
