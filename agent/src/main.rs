@@ -10,15 +10,15 @@ use clap::Parser;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 use unanimo::Cluster;
-use unanimo_coordinator::{
-    LogFormat, LogOutput, SiblingProgram, VERSION_AND_COMMIT, export_metrics, log_to, parse_arguments,
-    runtime, server_signals, watch_exporter,
-};
 use unanimo_core::error_chain;
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_participant::database::tickets::{Agent, DecisionNotices, Sweep, TicketStore};
 use unanimo_participant::{Participant, ParticipantOptions, ResourceManager};
 use unanimo_postgres::{BoxError, Postgres, PostgresOptions};
+use unanimo_program::{
+    LogFormat, LogOutput, SiblingProgram, VERSION_AND_COMMIT, export_metrics, log_to, parse_arguments,
+    runtime, server_signals, watch_exporter,
+};
 use unanimo_sql::Dialect;
 use unanimo_sql::spelling::recognize;
 

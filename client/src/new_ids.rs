@@ -4,9 +4,9 @@
 //! cannot have had an earlier call, so the same refusal then means that the clock of this machine is wrong.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_transport::{Clock as _, SystemClock};
 
@@ -45,7 +45,7 @@ impl NewIds {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(TransactionId, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Connections to one coordinator node.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -131,7 +132,7 @@ impl Node {
     pub(crate) fn connection(&self) -> Result<Arc<Connection>, BadAddress> {
         let runtime = Handle::try_current().map_err(|error| BadAddress::unusable(&self.address, error))?;
         let renewals = self.connector.as_ref().map_or(0, |shared| shared.renewals());
-        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connections = self.connections.lock();
         // Calls in flight complete on the removed connections.
         connections.retain(|(_, connection)| connection.renewals == renewals);
         let own = connections
@@ -157,7 +158,7 @@ impl Node {
 
     /// See [`StreamClient::retire_stream`].
     pub(crate) fn retire_streams(&self) {
-        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = self.connections.lock();
         for (_, connection) in connections.iter() {
             connection.stream.retire_stream();
         }
@@ -174,7 +175,7 @@ impl Node {
         let (Some(connector), Ok(runtime)) = (&self.connector, Handle::try_current()) else {
             return;
         };
-        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let connections = self.connections.lock();
         let is_current = connections
             .iter()
             .any(|(owner, known)| owner.id == runtime.id() && Arc::ptr_eq(known, &old));
@@ -203,7 +204,7 @@ impl Node {
                 node.preference.clone(),
                 node.identity.clone(),
             );
-            let mut connections = node.connections.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut connections = node.connections.lock();
             if let Some((_, known)) = connections.iter_mut().find(|(_, known)| Arc::ptr_eq(known, &old)) {
                 *known = Arc::new(new);
             }
@@ -237,7 +238,7 @@ impl Connection {
 
     /// Whether the caller may try to replace this connection: true at most once in [`REPLACEMENT_INTERVAL`].
     fn claim_replacement(&self) -> bool {
-        let mut start = self.interval_start.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut start = self.interval_start.lock();
         let is_due = start.elapsed() >= REPLACEMENT_INTERVAL;
         if is_due {
             *start = Instant::now();
@@ -373,6 +374,6 @@ mod tests {
         }
         drop(runtimes);
         connection(&new_runtime());
-        assert_eq!(node.connections.lock().unwrap().len(), 1);
+        assert_eq!(node.connections.lock().len(), 1);
     }
 }

@@ -1,10 +1,11 @@
 //! The coordinator nodes, with failover between them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use unanimo_core::table::ClusterIdentity;
 use unanimo_core::{Address, AddressError};
@@ -142,7 +143,7 @@ impl Nodes {
     /// failure since the node's last answer.
     pub(crate) fn avoid_refused(&self, index: usize) -> bool {
         self.preference.avoid_refused(index);
-        let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tls_failed = self.tls_failed.lock();
         tls_failed.insert(index)
     }
 
@@ -150,19 +151,19 @@ impl Nodes {
     /// certificates.
     pub(crate) fn note_answered(&self, index: usize) {
         self.answers.fetch_add(1, Ordering::Relaxed);
-        let mut tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tls_failed = self.tls_failed.lock();
         tls_failed.remove(&index);
     }
 
     /// Whether TLS or certificates prevent calls to every node.
     pub(crate) fn are_all_refused(&self) -> bool {
-        let tls_failed = self.tls_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let tls_failed = self.tls_failed.lock();
         tls_failed.len() == self.nodes.len()
     }
 
     /// Notes whether the node that answered belongs to another cluster.
     pub(crate) fn note_foreign(&self, index: usize, is_foreign: bool) {
-        let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut foreign = self.foreign.lock();
         if is_foreign {
             foreign.insert(index);
         } else {
@@ -172,7 +173,7 @@ impl Nodes {
 
     /// Whether every node belongs to another cluster, according to its last answer.
     pub(crate) fn are_foreign(&self) -> bool {
-        let foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        let foreign = self.foreign.lock();
         foreign.len() == self.nodes.len()
     }
 }

@@ -1,10 +1,11 @@
 //! The preferred node, shared by all calls of a client. Failovers and leader hints change it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_proto::v1;
 
@@ -79,7 +80,7 @@ impl Preference {
     }
 
     fn avoided(&self) -> MutexGuard<'_, BTreeMap<usize, Instant>> {
-        self.avoided.lock().unwrap_or_else(PoisonError::into_inner)
+        self.avoided.lock()
     }
 }
 

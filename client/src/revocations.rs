@@ -4,11 +4,12 @@
 //! client in steady use updates its list in the background. Only its first call, and the first one after a
 //! pause, waits for the update.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use unanimo_transport::Connector;
 use unanimo_transport::revocations::{REFRESH_INTERVAL, learn};
@@ -46,7 +47,7 @@ impl Revocations {
     }
 
     fn pending_update(&self) -> Option<Update> {
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = self.latest.lock();
         let (began, awaited) = match latest.take() {
             Some((began, awaited)) if began.elapsed() < REFRESH_INTERVAL => (began, awaited),
             Some((began, awaited)) if began.elapsed() < MAX_AGE => {
@@ -90,7 +91,7 @@ mod tests {
         ] {
             advance(Duration::from_secs(pause)).await;
             let pending = revocations.pending_update();
-            let began = revocations.latest.lock().unwrap().as_ref().unwrap().0;
+            let began = revocations.latest.lock().as_ref().unwrap().0;
             assert_eq!(
                 (began == Instant::now(), pending.is_some()),
                 (updates, waits),

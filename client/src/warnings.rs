@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use unanimo_core::{ClusterId, ParticipantId, TransactionId};
 use unanimo_trace::LogLimiter;
 
@@ -33,7 +33,7 @@ impl Warnings {
         participant: &ParticipantId,
         time: Duration,
     ) {
-        let mut logged = self.join_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.join_limits.lock();
         if logged.insert(participant.clone()) {
             tracing::warn!(%transaction, %participant, ?time,
                 "participant releases its work before the transaction's deadline; shorten the timeout, or raise its joined_for_at_most");

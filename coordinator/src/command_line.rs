@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
-use unanimo_coordinator::{
-    ANY_NODE, CertCommand, ConfigCommand, DelegatedCommand, RecoveryCommand, VERSION_AND_COMMIT, duration,
-};
+use unanimo_coordinator::{ANY_NODE, CertCommand, ConfigCommand, DelegatedCommand, RecoveryCommand};
 use unanimo_core::{Address, IdempotencyKey, TransactionId};
+use unanimo_program::{VERSION_AND_COMMIT, duration};
 
 const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 
 use futures::future::select_all;
 use tokio::process::{Child, Command};
-use unanimo_coordinator::{ANY_NODE, DevNode, LocalPage, SiblingProgram, until_terminated};
+use unanimo_coordinator::{ANY_NODE, DevNode, LocalPage};
 use unanimo_core::{Address, ParticipantId, check_setting};
+use unanimo_program::{SiblingProgram, until_terminated};
 use unanimo_transport::TcpConnector;
 
 use crate::print;

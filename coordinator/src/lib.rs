@@ -76,30 +76,16 @@ mod service;
 pub use cluster::{BootstrapError, PeerError};
 pub use commands::{
     ANY_NODE, BackupError, CertCommand, CertError, ClusterCondition, ClusterOperator, ClusterStatus,
-    ConfigCommand, DelegatedCommand, DelegationError, Explanation, Operator, OperatorError, RecoveryCommand,
-    SiblingProgram, TransactionList, TransactionQuery, duration, expanded_path, follow_revocations,
-    parse_arguments,
+    ConfigCommand, DelegatedCommand, Explanation, Operator, OperatorError, RecoveryCommand, TransactionList,
+    TransactionQuery, follow_revocations,
 };
 pub use config::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
 pub use ids::{IdSource, RandomIds};
 #[doc(hidden)]
 pub use node::SyntheticNode;
-pub use node::{
-    DevError, DevNode, ExportError, IncomingConnections, Parts, RunError, export_metrics, run, run_from,
-    run_with, watch_exporter,
-};
+pub use node::{DevError, DevNode, IncomingConnections, Parts, RunError, run, run_from, run_with};
 pub use page::{LocalPage, PageError};
-pub use process::{
-    LOG_FILTER, LogFormat, LogLines, LogOutput, ReloadSignal, SpanExport, log_to, runtime, server_signals,
-    until_terminated,
-};
+pub use process::SpanExport;
 #[cfg(feature = "simulation")]
 pub use raft::seed_raft;
 pub use raft::{DiskExecutor, NodeId, StartError};
-
-/// The version of this program.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The abbreviated hash of the commit that this program was built from. Empty if the build did not find it.
-pub const COMMIT: &str = env!("UNANIMO_COMMIT");
-/// Version and commit as text.
-pub const VERSION_AND_COMMIT: &str = env!("UNANIMO_VERSION");

@@ -12,11 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use unanimo_coordinator::{
-    BootstrapError, COMMIT, ClusterOperator, Config, DelegatedCommand, LOG_FILTER, LocalPage, LogFormat,
-    LogLines, LogOutput, Operator, RunError, SpanExport, TransactionQuery, VERSION, follow_revocations,
-    log_to, parse_arguments, run_from, runtime, server_signals, until_terminated,
+    BootstrapError, ClusterOperator, Config, DelegatedCommand, LocalPage, Operator, RunError, SpanExport,
+    TransactionQuery, follow_revocations, run_from,
 };
 use unanimo_core::{Address, error_chain, printable};
+use unanimo_program::{
+    COMMIT, LOG_FILTER, LogFormat, LogLines, LogOutput, VERSION, log_to, parse_arguments, runtime,
+    server_signals, until_terminated,
+};
 use unanimo_transport::{Connector, TcpConnector, descriptor_limit, raise_descriptor_limit};
 
 use command_line::{Arguments, Cert, Command, TransactionsArguments, Upgrade};

@@ -46,23 +46,21 @@ impl Hold {
     pub fn may_be_promised_by(self, transaction: TransactionId) -> bool {
         self.promised_by.is_none_or(|other| other == transaction)
     }
-}
 
-impl HoldId {
-    /// The vote on a transaction that takes over this hold. `found` is the hold's state, read under a lock,
+    /// The vote on a transaction that takes over the hold `id`. `found` is the hold's state, read under a lock,
     /// or `None` if it is missing.
-    pub fn vote(&self, found: Option<Hold>, transaction: TransactionId) -> Vote {
+    pub fn vote(id: &HoldId, found: Option<Hold>, transaction: TransactionId) -> Vote {
         match found {
             Some(hold) if hold.may_be_promised_by(transaction) => Vote::Yes,
-            Some(_) => Vote::busy(format!("another transaction has promised the hold {self}")),
-            None => Vote::no(format!("the hold {self} has expired, or was released")),
+            Some(_) => Vote::busy(format!("another transaction has promised the hold {id}")),
+            None => Vote::no(format!("the hold {id} has expired, or was released")),
         }
     }
 
     /// A placeholder transaction id for calls that create or release the hold outside a transaction. No real
     /// transaction has it.
-    pub fn placeholder_transaction(&self) -> TransactionId {
-        let hash = Sha256::digest(self.as_str());
+    pub fn placeholder_transaction(id: &HoldId) -> TransactionId {
+        let hash = Sha256::digest(id.as_str());
         let bits = hash
             .iter()
             .fold(0_u128, |bits, byte| bits << 8 | u128::from(*byte));

@@ -86,7 +86,7 @@
 //! Read [`transaction`] and [`table`] first, then [`branch`]. [`coordinator`] and [`participant`] have the
 //! rules that span transactions, and [`access`] says which caller may make which call. [`admission`] and
 //! [`deadlock`] keep transactions out of each other's way, and [`ticket`] lets other languages join. The rest
-//! is the values in messages and records, and a few parsers and formatters that all crates share.
+//! is the values in messages and records. Those that need no protocol come from `unanimo-values`.
 //!
 //! Timers, retries and storage are left to the drivers, and the isolation of transactions from each other to
 //! the resource managers.
@@ -94,7 +94,6 @@
 pub mod access;
 pub mod admission;
 pub mod attempt;
-mod backoff;
 pub mod branch;
 mod call_end;
 pub mod coordinator;
@@ -110,13 +109,11 @@ mod record;
 pub mod registration;
 pub mod succession;
 pub mod table;
-mod text;
 pub mod ticket;
 pub mod transaction;
 mod values;
 mod vote;
 
-pub use backoff::BatchBackoff;
 pub use branch::{
     Branch, BranchEffect, BranchEffects, BranchInput, Finish, JoinAnswer, JoinRequest, Phase as BranchPhase,
     PrepareRequest, Resolution, SharedPromise, Work,
@@ -127,22 +124,17 @@ pub use hold::{Hold, holds_of};
 pub use promise::{PromiseReports, PromiseState};
 pub use reason::{Cause, Reason};
 pub use record::{Contradiction, Prepared, Record, RegistrationPosition};
-pub use text::address::{Address, AddressError};
-pub use text::error_chain::{causes, error_chain, panic_text, with_causes};
-pub use text::files::{
-    UnexpandedPath, UnfitSetting, check_expanded, check_setting, is_pem, normalize_pem, trim_secret,
-};
-pub use text::secrets::{URL_ESCAPES, has_late_at_sign, may_have_secret, unless_secret};
-pub use text::untrusted::{abbreviate, in_one_line, is_interpreted, printable};
 pub use transaction::{Transaction, TransactionEffect, TransactionInput, TransactionPhase};
-pub use values::hash::RequestHash;
-pub use values::id::{
-    ClientId, ClusterId, Generation, HoldId, IdError, OperatorId, ParticipantId, Position, TransactionId,
+pub use unanimo_values::{
+    Address, AddressError, BatchBackoff, ClientId, ClusterId, Generation, HoldId, IdError, IdempotencyKey,
+    KeyError, OperatorId, ParticipantId, Position, Timestamp, TransactionId, URL_ESCAPES, UnexpandedPath,
+    UnfitSetting, abbreviate, causes, check_expanded, check_setting, error_chain, has_late_at_sign,
+    in_one_line, is_interpreted, is_pem, key_in_header, may_have_secret, normalize_pem, panic_text,
+    printable, trim_secret, unless_secret, with_causes,
 };
-pub use values::key::{IdempotencyKey, KeyError, key_in_header};
+pub use values::hash::RequestHash;
 pub use values::members::Members;
 pub use values::output::{Output, Results};
 pub use values::receipt::{CallNumber, CallNumberError, OperationId, Receipt, Receipts};
 pub use values::request::{Limits, Operation, Operations, Request, RequestError};
-pub use values::time::Timestamp;
 pub use vote::{Tally, Verdict, Vote};

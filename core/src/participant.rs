@@ -63,4 +63,4 @@ pub use retention::{CoveredPart, Extent, MAX_EXTENTS, RetentionIndex};
 pub use vote::{WithheldVote, check_shared_vote, repeats_yes, vote_witness, without_promise};
 pub use watermark::{Admission, MAX_AHEAD, RaiseResult, Watermark};
 
-pub use crate::backoff::Backoff;
+pub use unanimo_values::Backoff;

@@ -39,12 +39,12 @@ fn a_taken_hold_is_busy_and_a_missing_one_is_not() {
             promised_by: promised_by.map(transaction),
             is_overdue: true,
         };
-        hold.vote(Some(state), transaction(1))
+        Hold::vote(&hold, Some(state), transaction(1))
     };
     assert_eq!([vote(None), vote(Some(1))], [Vote::Yes, Vote::Yes]);
     let is_busy = |vote: Vote| matches!(vote, Vote::No { reason } if reason.cause() == Cause::Busy);
     assert!(is_busy(vote(Some(2))));
-    let gone = hold.vote(None, transaction(1));
+    let gone = Hold::vote(&hold, None, transaction(1));
     assert!(gone != Vote::Yes && !is_busy(gone));
 }
 
@@ -69,8 +69,8 @@ fn only_an_operation_with_the_prefix_names_holds() {
 
 #[test]
 fn each_hold_has_a_stable_placeholder_transaction_id() {
-    let [first, second] = ["a", "b"].map(|name| HoldId::new(name).unwrap().placeholder_transaction());
-    assert_eq!(HoldId::new("a").unwrap().placeholder_transaction(), first);
+    let [first, second] = ["a", "b"].map(|name| Hold::placeholder_transaction(&HoldId::new(name).unwrap()));
+    assert_eq!(Hold::placeholder_transaction(&HoldId::new("a").unwrap()), first);
     assert_ne!(first, second);
     assert_eq!(first.timestamp(), Timestamp::default());
 }

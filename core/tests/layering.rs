@@ -8,46 +8,44 @@ use std::path::{Path, PathBuf};
 
 /// The crates that are shipped, each with the crates of the workspace that it may depend on, without their
 /// prefix `unanimo-`. Tests may use any crate.
-const ALLOWED_DEPENDENCIES: [(&str, &str); 29] = [
-    ("core", ""),
+const ALLOWED_DEPENDENCIES: [(&str, &str); 31] = [
+    ("values", ""),
+    ("core", "values"),
     ("journal", ""),
     ("table", ""),
     ("trace", ""),
-    ("dial", "core trace"),
+    ("dial", "trace values"),
     ("proto", "core trace"),
     ("transport", "core dial proto trace"),
     ("client", "core proto trace transport"),
-    ("coordinator", "core journal proto table trace transport"),
+    ("program", "core transport"),
+    ("coordinator", "core journal program proto table trace transport"),
     ("participant", "client core journal proto table trace transport"),
     ("testkit", "core journal participant proto table transport"),
     // Knows nothing of the protocol, so that a service that only sends messages compiles neither gRPC nor a
     // journal.
-    ("sql", "core dial"),
+    ("sql", "dial values"),
     ("postgres", "core participant sql"),
     ("postgres-sqlx", "postgres sql"),
     ("postgres-sqlx08", "postgres sql"),
     ("mariadb", "core participant sql"),
     // The client is behind a feature.
-    ("messages", "client core sql trace"),
+    ("messages", "client sql trace values"),
     ("messages-kafka", "messages"),
     ("messages-nats", "messages"),
     ("messages-pubsub", "messages"),
     ("messages-rabbitmq", "messages"),
     ("messages-redis", "messages"),
     ("messages-sqs", "messages"),
-    ("messages-webhooks", "core messages"),
-    // A program, which reuses the log, the signal handling and the metrics port of the coordinator.
+    ("messages-webhooks", "messages values"),
     (
         "messages-command",
-        "coordinator core messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs",
+        "messages messages-kafka messages-nats messages-pubsub messages-rabbitmq messages-redis messages-sqs program values",
     ),
-    (
-        "agent",
-        "coordinator core mariadb participant postgres sql unanimo",
-    ),
+    ("agent", "core mariadb participant postgres program sql unanimo"),
     // An independent judge of the others.
     ("conform", "proto"),
-    ("http", "core messages sql trace"),
+    ("http", "messages sql trace values"),
     // The crate that a service names. All but `core` are behind features, and only its `test` has the
     // coordinator.
     (
@@ -60,8 +58,16 @@ const ALLOWED_DEPENDENCIES: [(&str, &str); 29] = [
 /// Folders of the crates that are not shipped, which may use all others.
 const TOP_LEVEL_FOLDERS: [&str; 3] = ["examples", "jepsen-style-tests", "testing"];
 
-/// The external dependencies of `core`. None of them has a clock, IO or randomness.
-const CORE_DEPENDENCIES: [&str; 6] = ["bytes", "serde", "serde_json", "sha2", "smallvec", "thiserror"];
+/// The dependencies of `core` and `values`. None of them has a clock, IO or randomness.
+const CORE_DEPENDENCIES: [&str; 7] = [
+    "bytes",
+    "serde",
+    "serde_json",
+    "sha2",
+    "smallvec",
+    "thiserror",
+    "unanimo-values",
+];
 
 /// The one import from `std::net` that `core` may have: these address types do no IO.
 const ADDRESS_TYPES: &str = "use std::net::{IpAddr, Ipv6Addr};";
@@ -114,7 +120,7 @@ fn violations(crates: &[Crate]) -> Vec<String> {
     for one in crates {
         found.extend(wrong_name(one));
         found.extend(wrong_edges(one, crates));
-        if one.name == "unanimo-core" {
+        if ["unanimo-core", "unanimo-values"].contains(&one.name.as_str()) {
             found.extend(purity_violations(one));
         }
         found.extend(raft_outside(one));
@@ -158,12 +164,12 @@ fn purity_violations(core: &Crate) -> Vec<String> {
         .iter()
         .filter(|name| !CORE_DEPENDENCIES.contains(&name.as_str()));
     let mut found: Vec<String> = forbidden
-        .map(|name| format!("unanimo-core must not depend on {name}"))
+        .map(|name| format!("{} must not depend on {name}", core.name))
         .collect();
     for (path, text) in core
         .sources
         .iter()
-        .filter(|(path, _)| path.starts_with("core/src/"))
+        .filter(|(path, _)| path.starts_with(&format!("{}/src/", core.folder)))
     {
         let text = text.replace(ADDRESS_TYPES, "");
         for word in FORBIDDEN_IN_CORE.iter().filter(|word| contains_word(&text, word)) {

@@ -13,7 +13,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant as SystemInstant};
 
 use axum::body::Body;
@@ -22,14 +22,15 @@ use futures::FutureExt as _;
 use http::header::RETRY_AFTER;
 use http::{Request, Response, StatusCode, response};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tower::Service;
-use unanimo_core::error_chain;
-use unanimo_core::participant::Backoff;
 use unanimo_messages::{BoxError, Database};
 use unanimo_sql::loan::{Loan, LoanError, is_refused_data};
 use unanimo_sql::unfit_value::exceeds_packet_limit;
+use unanimo_values::Backoff;
+use unanimo_values::error_chain;
 
 use crate::cipher::CipherError;
 use crate::identity::{Caller, CallerKey, Identity};
@@ -318,7 +319,7 @@ impl<D: Database> RequestHandler<D> {
 
     /// Deletes expired responses in the background, at most once a minute.
     fn clean_up_if_due(self: &Arc<Self>) {
-        let mut last = self.last_clean_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_clean_up.lock();
         if last.elapsed() < CLEAN_UP_INTERVAL {
             return;
         }

@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method};
 use sha2::digest::Output;
 use sha2::{Digest as _, Sha256};
-use unanimo_core::{IdempotencyKey, key_in_header};
+use unanimo_values::{IdempotencyKey, key_in_header};
 use uuid::Uuid;
 
 use crate::cipher::Cipher;

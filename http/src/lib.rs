@@ -86,9 +86,9 @@ pub use layer::{Idempotency, IdempotencyService};
 pub use options::IdempotencyOptions;
 pub use store::{create_tables, tables};
 pub use transaction::{NoTransaction, Transaction};
-pub use unanimo_core::IdempotencyKey;
 pub use unanimo_messages::{BoxError, Connection, Database, Dialect};
 #[cfg(feature = "mariadb")]
 pub use unanimo_messages::{MariaDbConnection, MariaDbConnector};
 #[cfg(feature = "postgres")]
 pub use unanimo_messages::{PostgresConnection, PostgresConnector};
+pub use unanimo_values::IdempotencyKey;

@@ -5,7 +5,7 @@ use http::header::{CONTENT_TYPE, LINK, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
 use thiserror::Error;
-use unanimo_core::KeyError;
+use unanimo_values::KeyError;
 
 use crate::identity::MAX_KEY;
 

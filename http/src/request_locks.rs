@@ -2,8 +2,9 @@
 //! database connection, and get the first request's response from memory.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::identity::KeyId;
@@ -43,7 +44,7 @@ impl RequestLocks {
     }
 
     fn keys(&self) -> MutexGuard<'_, HashMap<KeyId, LockEntry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -17,8 +17,8 @@ use jepsen_style_tests::run::run;
 use jepsen_style_tests::simulated_mutants::{self, SimulatedMutants};
 use jepsen_style_tests::store::StoreConfig;
 use jepsen_style_tests::{full_stack, messages, runbook, store, workload};
-use unanimo_coordinator::{LOG_FILTER, LogFormat, LogOutput, log_to};
 use unanimo_core::error_chain;
+use unanimo_program::{LOG_FILTER, LogFormat, LogOutput, log_to};
 use unanimo_simulation::SimulateArguments;
 
 use common_arguments::CommonArguments;
@@ -235,7 +235,7 @@ async fn main() -> ExitCode {
 async fn coordinator(config: PathBuf) -> Result<ExitCode, AnyError> {
     unanimo_harness::exit_with_parent()?;
     let config = unanimo_coordinator::Config::load(&config)?;
-    unanimo_coordinator::run(config, unanimo_coordinator::until_terminated()?).await?;
+    unanimo_coordinator::run(config, unanimo_program::until_terminated()?).await?;
     Ok(ExitCode::SUCCESS)
 }
 

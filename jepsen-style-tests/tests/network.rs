@@ -10,13 +10,13 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use jepsen_style_tests::cluster::{Cluster, Layout, Member, Topology, disks_unavailable};
 use jepsen_style_tests::network::{self, Flapping, Host, Link, Network, Reordering, Rule};
 use jepsen_style_tests::random::Seed;
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_harness::wait_until_blocking;
 
 /// Bytes that each round trip echoes.
@@ -33,7 +33,7 @@ const TWO: Host = Host::Member(Member::Participant(1));
 fn serialise() -> MutexGuard<'static, ()> {
     static SERIAL: Mutex<()> = Mutex::new(());
     assert_eq!(network::unavailable(), None);
-    SERIAL.lock().unwrap_or_else(PoisonError::into_inner)
+    SERIAL.lock()
 }
 
 /// Two hosts, the second with an echo server.

@@ -5,8 +5,8 @@
 //! the second.
 
 use std::mem::take;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_sql::BoxError;
 use unanimo_sql::redact::redacted_chain;
 
@@ -52,7 +52,7 @@ impl Outage {
     }
 
     fn causes(&self) -> MutexGuard<'_, Causes> {
-        self.causes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.causes.lock()
     }
 }
 

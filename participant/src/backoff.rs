@@ -1,8 +1,18 @@
-//! Jitter for the backoff of `unanimo-core`.
+//! The backoff of calls to the resource manager, and jitter for all backoffs.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
+
+use parking_lot::Mutex;
+use unanimo_core::mutants::{self, Mutant};
+use unanimo_core::participant::Backoff;
+
+/// A backoff that doubles from `first` up to `longest`.
+pub(crate) fn up_to(first: Duration, longest: Duration) -> Backoff {
+    if mutants::is_on(Mutant::M27) {
+        return Backoff::new(first, Duration::MAX);
+    }
+    Backoff::new(first, longest)
+}
 
 /// Deterministic random numbers (splitmix64) for jitter: the same seed gives the same delays.
 pub(crate) struct Jitter {
@@ -26,7 +36,7 @@ impl Jitter {
     }
 
     fn next(&self) -> u64 {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -37,15 +47,14 @@ impl Jitter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use unanimo_core::participant::Backoff;
 
     #[test]
     fn the_backoff_doubles_up_to_the_maximum_and_jitter_takes_at_most_half() {
         if std::env::var("UNANIMO_MUTANT").is_ok_and(|name| name == "M27") {
-            unanimo_core::mutants::plant(unanimo_core::mutants::Mutant::M27);
+            mutants::plant(Mutant::M27);
         }
         let jitter = Jitter::new(7);
-        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(35));
+        let mut backoff = up_to(Duration::from_millis(10), Duration::from_millis(35));
         for whole in [10, 20, 35, 35] {
             let delay = jitter.of(backoff.next_delay());
             let (low, high) = (Duration::from_micros(whole * 500), Duration::from_millis(whole));

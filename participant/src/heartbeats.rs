@@ -1,9 +1,10 @@
 //! Heartbeats of a process in a shared journal. One task sends them from the end of recovery until the
 //! process leaves, and applies the state that they return, so a stale reply never overwrites a newer one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -196,6 +197,6 @@ impl Heartbeats {
     }
 
     fn waiters(&self) -> MutexGuard<'_, Vec<oneshot::Sender<SharedState>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 }

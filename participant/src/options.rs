@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use unanimo_core::{Address, ClusterId, Limits, ParticipantId, check_expanded};
 use unanimo_journal::{Disk, DiskExecutor};
 use unanimo_table::Table;
@@ -190,12 +191,12 @@ impl ParticipantOptions {
     /// has a [`binding_table`](crate::ResourceManager::binding_table).
     #[doc(hidden)]
     pub fn expect_database(&self) {
-        let mut names = self.databases.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.databases.0.lock();
         names.insert(self.name.clone());
     }
 
     pub(crate) fn expects_database(&self) -> bool {
-        let names = self.databases.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.databases.0.lock();
         names.contains(&self.name)
     }
 

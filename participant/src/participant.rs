@@ -7,9 +7,10 @@ mod recover;
 mod start;
 mod stop;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::task::TaskTracker;
 use unanimo_client::Client;

@@ -2,10 +2,11 @@
 //! database connection.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
@@ -270,11 +271,11 @@ impl Peers {
     }
 
     fn list(&self) -> MutexGuard<'_, PeerList> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
+        self.list.lock()
     }
 
     fn channels(&self) -> MutexGuard<'_, HashMap<String, (Channel, ConnectionAge)>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        self.channels.lock()
     }
 }
 

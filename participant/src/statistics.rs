@@ -1,10 +1,10 @@
 //! Counters of a participant, for its statistics and for the metrics recorder.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use unanimo_core::ParticipantId;
 
 use crate::metrics::Metrics;
@@ -225,16 +225,10 @@ impl Counters {
             &self.aborted_after
         };
         after.record(time);
-        self.in_doubt_times
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .record(time);
+        self.in_doubt_times.lock().record(time);
     }
 
     pub(crate) fn in_doubt_times(&self) -> InDoubtTimes {
-        self.in_doubt_times
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.in_doubt_times.lock().clone()
     }
 }

@@ -3,8 +3,9 @@
 //! If all nodes lose their data, they bootstrap a new cluster with the old name and an empty table; only its
 //! identity differs. Each header is optional: without it only the cluster's name is checked.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -59,12 +60,12 @@ impl IdentityHeader {
     /// Sets the identity for later calls.
     pub fn set(&self, identity: Option<ClusterIdentity>) {
         let named = identity.and_then(|identity| Some((identity, identity.to_string().parse().ok()?)));
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = named;
+        *self.known.write() = named;
     }
 
     /// The identity that calls carry, or `None` if none is known yet.
     pub fn known(&self) -> Option<ClusterIdentity> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         known.as_ref().map(|(identity, _)| *identity)
     }
 
@@ -75,7 +76,7 @@ impl IdentityHeader {
 
     /// Adds the header to one call.
     pub fn add_to(&self, metadata: &mut MetadataMap) {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
+        let known = self.known.read();
         if let Some((_, value)) = &*known {
             metadata.insert(self.caller.key(), value.clone());
         }

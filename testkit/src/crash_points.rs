@@ -1,9 +1,10 @@
 //! A decorator of the resource manager with crash points before and after each [`Call`].
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -76,12 +77,12 @@ impl CrashTrigger {
 
     /// Sets the gate at which the next matching call blocks; None removes it.
     pub(crate) fn set_gate(&self, gate: Option<Arc<Gate>>) {
-        *self.gate.lock().unwrap_or_else(PoisonError::into_inner) = gate;
+        *self.gate.lock() = gate;
     }
 
     /// Removes and returns the gate, if it is set at `point`.
     fn take_gate(&self, point: Point) -> Option<Arc<Gate>> {
-        let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut gate = self.gate.lock();
         gate.take_if(|gate| gate.point == point)
     }
 
@@ -96,7 +97,7 @@ impl CrashTrigger {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Point>> {
-        self.armed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.armed.lock()
     }
 }
 

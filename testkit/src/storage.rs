@@ -1,9 +1,10 @@
 //! A table with simulated power cuts, for services that store their data in one.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use unanimo_table::{
     Batch, CheckpointStep, CheckpointWriter, Checkpointer, Entry, MemoryTable, Table, TableError,
@@ -79,8 +80,8 @@ impl Storage {
     }
 
     fn power<T>(&self, change: impl FnOnce(&mut Power) -> T) -> T {
-        let locked = self.switch.state.lock();
-        change(&mut locked.unwrap_or_else(PoisonError::into_inner))
+        let mut locked = self.switch.state.lock();
+        change(&mut locked)
     }
 
     fn write(&self) -> Result<(), TableError> {

@@ -9,9 +9,10 @@
 //! The stock is refilled in the background before it runs out, and grows while it runs out nevertheless. A
 //! node that gives no spare ids, because it is older or near its limit, is asked for each transaction.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
@@ -135,7 +136,7 @@ impl SpareIds {
     }
 
     fn lock(&self) -> MutexGuard<'_, Stock> {
-        self.stock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stock.lock()
     }
 }
 

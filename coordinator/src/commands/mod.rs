@@ -6,7 +6,6 @@
 //!
 //! A command returns its output as text, and the program prints it.
 
-mod arguments;
 mod cert;
 mod cluster;
 mod config;
@@ -16,14 +15,13 @@ mod participant_state;
 mod recovery;
 mod text;
 
-pub use arguments::{duration, expanded_path, parse_arguments};
 pub use cert::{CertCommand, CertError};
 pub use cluster::{
     ClusterCondition, ClusterOperator, ClusterStatus, Explanation, TransactionList, TransactionQuery,
 };
 pub(crate) use cluster::{Overview, ParticipantCache, SharedChannels};
 pub use config::ConfigCommand;
-pub use delegated::{DelegatedCommand, DelegationError, SiblingProgram};
+pub use delegated::DelegatedCommand;
 pub use operator::{Operator, OperatorError, follow_revocations};
 pub use recovery::{BackupError, RecoveryCommand};
 pub(crate) use text::audit_object;

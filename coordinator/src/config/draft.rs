@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use unanimo_core::{Address, ClusterId, check_expanded, check_setting};
+use unanimo_program::LogFormat;
 use unanimo_transport::PlainTextRefused;
 use unanimo_transport::certificate::RoleTable;
 
@@ -18,7 +19,6 @@ use super::sections::tls;
 use super::settings::{self, Setting};
 use super::sources::{ReplacedSetting, Source};
 use super::{Config, ConfigError, LimitsConfig, RaftConfig, RetentionConfig, TlsConfig};
-use crate::process::LogFormat;
 use crate::raft::NodeId;
 
 /// Keys whose values differ per node, and often come from its environment. A file that several nodes share

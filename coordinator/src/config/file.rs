@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use unanimo_core::may_have_secret;
+use unanimo_program::LogFormat;
 
 use super::findings::Findings;
 use super::sections::roles::RoleEntry;
 use super::sections::tls;
 use super::sources::{Source, Sources, line};
 use super::{LimitsConfig, RaftConfig, RetentionConfig};
-use crate::process::LogFormat;
 
 /// The keys of the file. Keys without a default are optional here, because environment variables may set
 /// them.

@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use serde_json::Value;
+use unanimo_program::ReloadSignal;
 
 use super::draft::read_text;
 use super::{ConfigError, Draft, LimitsConfig};
-use crate::process::ReloadSignal;
 
 /// How often the file is read. A change applies once two reads agree, because the file may be half-written.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +40,7 @@ impl LiveLimits {
     }
 
     pub(crate) fn get(&self) -> LimitsConfig {
-        *self.0.read().unwrap_or_else(PoisonError::into_inner)
+        *self.0.read()
     }
 
     /// Starts a thread that applies the limits of the configuration file whenever they change, as long as a
@@ -108,7 +109,7 @@ impl Watcher {
             Ok(read) => read,
             Err(error) => return self.refuse(&error.to_string()),
         };
-        *limits.write().unwrap_or_else(PoisonError::into_inner) = config;
+        *limits.write() = config;
         let changed = changes(&self.in_force, &found);
         let (applied, pending): (Vec<_>, Vec<_>) =
             changed.into_iter().partition(|(key, _)| key.starts_with(SECTION));
@@ -173,9 +174,9 @@ mod tests {
             in_force: values(&Draft::of(sample)),
         };
         watcher.reload(&text, &limits);
-        assert_eq!(limits.read().unwrap().members, 5);
+        assert_eq!(limits.read().members, 5);
         watcher.reload("[limits]\nmembers = 0", &limits);
-        assert_eq!(limits.read().unwrap().members, 5);
+        assert_eq!(limits.read().members, 5);
     }
 
     #[test]

@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 use unanimo_core::{Address, ClusterId};
+use unanimo_program::LogFormat;
 use unanimo_transport::certificate::RoleTable;
 
-use crate::process::LogFormat;
 use crate::raft::NodeId;
 pub(crate) use draft::{Draft, settings_without_file};
 pub(crate) use live_limits::LiveLimits;

@@ -6,9 +6,10 @@
 //! with its place still in the queue, and asks nobody. It commits if the member returns in time, and otherwise
 //! gets a definite abort that names the member.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::admission::{Admission, AdmissionEffect, Pass, QueueNumber};
@@ -89,7 +90,7 @@ impl CurrentGate {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Arc<Gate>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -138,7 +139,7 @@ impl Gate {
     }
 
     fn lock(&self) -> MutexGuard<'_, Admission<oneshot::Sender<Pass>>> {
-        self.admission.lock().unwrap_or_else(PoisonError::into_inner)
+        self.admission.lock()
     }
 }
 

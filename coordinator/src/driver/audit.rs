@@ -4,9 +4,9 @@
 //! the node retries until the leader confirms.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use unanimo_core::Timestamp;
@@ -67,7 +67,7 @@ impl Auditor {
             CommandFailure::Forbidden(text) => (&self.forbidden, text),
             CommandFailure::NoCertificate(text) => (&self.without_certificate, text),
         };
-        let mut quota = quota.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut quota = quota.lock();
         Some(match quota.take(self.started.elapsed())? {
             0 => text.to_owned(),
             omitted => format!("{text} ({omitted} failed commands before this one are not recorded)"),
@@ -182,7 +182,7 @@ impl Driver {
         let majority_time = shared.time.majority_time();
         let now = majority_time.unwrap_or_else(|| shared.time.wall_clock());
         let clock = &self.requests.auditor.clock;
-        let mut clock = clock.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clock = clock.lock();
         clock.assign_timestamp(entry.id(), now, &recorded)
     }
 }

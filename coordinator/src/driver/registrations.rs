@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::registration::RegistrationReply;
 use unanimo_core::table::{Addresses, Command, CommandResult, Horizon, View as _};
 use unanimo_core::{Address, Generation, ParticipantId, Position};
@@ -217,7 +217,7 @@ pub(super) struct ParticipantVersions(Mutex<BTreeMap<ParticipantId, String>>);
 
 impl ParticipantVersions {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ParticipantId, String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Holds back a new generation of a participant while the registered one runs. [`Succession`] has the rule.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::succession::{Obstacle, Succession, would_replace};
 use unanimo_core::table::{Level, RegistryEntry};
@@ -26,7 +26,7 @@ impl Successions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ParticipantId, Succession>> {
-        self.by_participant.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_participant.lock()
     }
 }
 

@@ -3,10 +3,10 @@
 
 use metrics::{Unit, counter, gauge, histogram};
 use unanimo_core::Cause;
+use unanimo_program::{COMMIT, VERSION};
 use unanimo_proto::ErrorReason;
 
 use super::events::{Alarm, Call, IgnoredReply, InquiryResult, Reply};
-use crate::{COMMIT, VERSION};
 
 // The names are part of the public interface.
 pub(super) const TRANSACTIONS: &str = "unanimo_coordinator_transactions_total";
@@ -46,7 +46,7 @@ pub(super) const ALARMS: &str = "unanimo_coordinator_alarms_total";
 pub(super) const PARTICIPANT_ABORTS: &str = "unanimo_coordinator_participant_aborts_total";
 pub(super) const PARTICIPANT_FAILING: &str = "unanimo_coordinator_participant_failing";
 pub(super) const ADDRESSES_FAILING: &str = "unanimo_coordinator_participant_addresses_failing";
-pub(crate) const VOTE_TIME: &str = "unanimo_coordinator_participant_vote_seconds";
+pub(super) use unanimo_program::VOTE_TIME;
 pub(super) const OVERDUE_VOTES: &str = "unanimo_coordinator_participant_overdue_votes";
 pub(super) const WAITING_DECISIONS: &str = "unanimo_coordinator_participant_waiting_decisions";
 
@@ -418,7 +418,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::metrics::process;
 
     /// The names in backticks that begin with `prefix`.
     fn named<'a>(text: &'a str, prefix: &str) -> BTreeSet<&'a str> {
@@ -436,7 +435,10 @@ mod tests {
             include_str!("../../../docs/reference/participant-metrics.md")
         );
         assert_eq!(named(page, "unanimo_coordinator_"), defined);
-        let of_process: BTreeSet<&str> = process::ALL.iter().map(|(name, ..)| *name).collect();
+        let of_process: BTreeSet<&str> = unanimo_program::PROCESS_METRICS
+            .iter()
+            .map(|(name, ..)| *name)
+            .collect();
         assert_eq!(named(page, "process_"), of_process);
     }
 

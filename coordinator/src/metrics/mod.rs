@@ -7,9 +7,8 @@
 mod catalogue;
 mod events;
 mod gauges;
-mod process;
 
-pub(crate) use catalogue::{VOTE_TIME, describe};
+pub(crate) use catalogue::describe;
 pub(crate) use events::{
     Alarm, Call, IgnoredReply, InquiryResult, Reply, aborting_members, count_adoption, count_alarm,
     count_decision, count_forbidden, count_forgotten, count_ignored_replies, count_inquiries,
@@ -20,4 +19,3 @@ pub(crate) use gauges::{
     NodeGauges, ParticipantGauges, WaitingDecisions, set_peer_gauges, set_plain_text_accepted,
     waiting_decisions,
 };
-pub(crate) use process::{describe_process, update_process};

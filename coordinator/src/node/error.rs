@@ -2,10 +2,10 @@
 
 use thiserror::Error;
 use unanimo_core::AddressError;
+use unanimo_program::ExportError;
 use unanimo_table::TableError;
 use unanimo_transport::CredentialsError;
 
-use super::ExportError;
 use crate::cluster::BootstrapError;
 use crate::config::{NodeCertificateError, other_certificate, unusable_certificate};
 use crate::raft::StartError;

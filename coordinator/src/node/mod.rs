@@ -9,7 +9,7 @@
 //! The order matters:
 //!
 //! 1. The node binds its port and opens its data folder. A second process with the same address or folder
-//!    fails here. The [`http_port`] opens before the folder, so that probes get an answer during a long
+//!    fails here. The HTTP port opens before the folder, so that probes get an answer during a long
 //!    recovery.
 //! 2. The [`Replica`] starts, and brings its table up to date from the snapshot and the log.
 //! 3. The [`Driver`] starts, and waits for this node to be elected. The [`observer`] keeps the gauges up to
@@ -30,7 +30,6 @@
 
 mod dev;
 mod error;
-mod http_port;
 mod observer;
 mod parts;
 mod server;
@@ -47,18 +46,16 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_core::Address;
+use unanimo_program::{ReloadSignal, export_with_readiness, watch_exporter};
 use unanimo_transport::Acceptor;
 
 use crate::cluster::{Bootstrap, ClusterNodes, LocalNode, OwnAddress};
 use crate::config::{Config, LiveLimits, TlsConfig};
 use crate::driver::Driver;
-use crate::process::ReloadSignal;
 use crate::raft::{Cause, Replica, ReplicaOptions};
 use crate::readiness::{Readiness, ReadinessSlot};
 pub use dev::{DevError, DevNode};
 pub use error::RunError;
-use http_port::export;
-pub use http_port::{ExportError, export_metrics, watch_exporter};
 use observer::observe;
 pub use parts::Parts;
 pub use server::IncomingConnections;
@@ -103,7 +100,8 @@ fn run_boxed(
         let exporter = match config.metrics_address {
             Some(address) => {
                 let readiness = readiness.clone();
-                Some(export(address, Arc::new(move || readiness.check())).await?)
+                let check = move || readiness.check().map_err(|why| why.to_string());
+                Some(export_with_readiness(address, Arc::new(check)).await?)
             }
             None => None,
         };

@@ -1,7 +1,7 @@
 //! The data of the page, collected at most twice a second and never concurrently, however many pages are open.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::Bytes;
@@ -43,7 +43,7 @@ pub(super) struct Feed {
     audit: AuditSource,
     collected: Mutex<CollectedStatus>,
     /// The nodes to query next. Separate from `collected`, so that a search waits for no collection.
-    next: std::sync::Mutex<Vec<String>>,
+    next: parking_lot::Mutex<Vec<String>>,
     searches: Semaphore,
 }
 
@@ -68,7 +68,7 @@ impl Feed {
     pub(super) fn new(connector: Arc<dyn Connector>, nodes: Vec<String>, audit: AuditSource) -> Self {
         Self {
             connector,
-            next: std::sync::Mutex::new(nodes.clone()),
+            next: parking_lot::Mutex::new(nodes.clone()),
             nodes,
             audit,
             collected: Mutex::default(),
@@ -111,7 +111,7 @@ impl Feed {
     }
 
     fn operator(&self) -> ClusterOperator {
-        let nodes = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.next.lock();
         ClusterOperator::new(Arc::clone(&self.connector), nodes.clone())
     }
 
@@ -127,7 +127,7 @@ impl Feed {
                 nodes.push(node.clone());
             }
         }
-        *self.next.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
+        *self.next.lock() = nodes;
     }
 
     async fn collect(&self, collected: &mut CollectedStatus) -> Result<Bytes, String> {

@@ -8,10 +8,10 @@ use hyper::Request;
 use hyper::body::Incoming;
 use thiserror::Error;
 use tokio::net::TcpListener;
+use unanimo_program::serve_request;
 use unanimo_transport::{Acceptor, Connection, Connector};
 
 use super::{AuditSource, Page, not_found};
-use crate::process::serve_request;
 
 /// Limit of open connections. A browser opens six.
 const MAX_CONNECTIONS: usize = 64;

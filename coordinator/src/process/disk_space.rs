@@ -1,10 +1,11 @@
 //! Free disk space, for admission, the status and the gauges of a node.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use nix::sys::statvfs::statvfs;
+use parking_lot::Mutex;
 use unanimo_journal::DiskExecutor;
 
 /// The free space on the disk of a folder, as of the last read. All reads but the first run in the
@@ -79,7 +80,7 @@ impl DiskSpaceReader {
         let disk = Arc::clone(&self.disk);
         let read = move || {
             let space = (disk.read)();
-            *disk.latest.lock().unwrap_or_else(PoisonError::into_inner) = space;
+            *disk.latest.lock() = space;
             disk.is_being_read.store(false, Ordering::Release);
         };
         match self.background {
@@ -89,7 +90,7 @@ impl DiskSpaceReader {
     }
 
     pub(crate) fn latest(&self) -> DiskSpace {
-        *self.disk.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.disk.latest.lock()
     }
 }
 
@@ -111,7 +112,7 @@ mod tests {
         };
         answer.send(room(5)).unwrap();
         let read = move || {
-            let answer = answers.lock().unwrap().recv_timeout(Duration::from_secs(60));
+            let answer = answers.lock().recv_timeout(Duration::from_secs(60));
             answer.unwrap()
         };
         let disk = DiskSpaceReader::new(read, DiskExecutor::Threads);

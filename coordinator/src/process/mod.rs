@@ -1,50 +1,7 @@
-//! The environment of a program that runs a node: runtime, signals, log, spans, disk and HTTP connections.
+//! What a node's process needs beyond `unanimo-program`: the space on its disk, and the export of spans.
 
 mod disk_space;
-mod http_request;
-mod log;
-mod signals;
 mod span_export;
 
-use std::io;
-use std::num::NonZero;
-use std::thread::available_parallelism;
-
-use tokio::runtime::{Builder, Runtime};
-use unanimo_core::check_setting;
-
 pub(crate) use disk_space::{DiskSpace, DiskSpaceReader};
-pub(crate) use http_request::serve_request;
-pub use log::{LOG_FILTER, LogFormat, LogLines, LogOutput, log_to};
-pub use signals::{ReloadSignal, server_signals, until_terminated};
 pub use span_export::SpanExport;
-
-/// The runtime for a process that runs a node: one worker for every two processors, or
-/// `TOKIO_WORKER_THREADS`.
-///
-/// The other processors run the threads that write the log and the table. A transaction is many short tasks,
-/// and waking a sleeping worker for each costs more than queueing them on a busy one.
-///
-/// # Errors
-///
-/// The variable is no positive number, or the system refuses to start the threads.
-pub fn runtime() -> io::Result<Runtime> {
-    let mut builder = Builder::new_multi_thread();
-    let workers = match std::env::var_os("TOKIO_WORKER_THREADS") {
-        // tokio would panic at a wrong value.
-        Some(count) => parse_workers(&count.to_string_lossy()).map_err(|problem| {
-            io::Error::other(format!(
-                "the environment variable TOKIO_WORKER_THREADS: {problem}"
-            ))
-        })?,
-        None => available_parallelism().map_or(1, NonZero::get).div_ceil(2),
-    };
-    builder.worker_threads(workers);
-    builder.enable_all().build()
-}
-
-fn parse_workers(count: &str) -> Result<usize, String> {
-    check_setting(count).map_err(|error| error.to_string())?;
-    let count = count.parse().map(NonZero::<usize>::get);
-    count.map_err(|_| "use a whole number above 0".to_owned())
-}

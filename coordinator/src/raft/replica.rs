@@ -1,6 +1,6 @@
 //! One node's replica of the decision table: start, proposals, read barriers, shutdown.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
 };
 use openraft::metrics::WaitError;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -373,12 +374,7 @@ impl Replica {
         }
         self.shared.storage.checkpoint().await;
         self.shared.storage.log().journal().close();
-        let writer = self
-            .shared
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let writer = self.shared.writer.lock().take();
         if let Some(writer) = writer {
             writer.ended().await;
         }

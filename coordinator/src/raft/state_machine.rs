@@ -9,13 +9,14 @@
 //! registrations, revoked certificates and the audit trail; its installation rebuilds the indexes.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::table::{Change, Command, CommandResult, RegistryEntry, Setting, Settings};
 use unanimo_core::{AbortReason, Decision, Members, ParticipantId};
@@ -150,7 +151,7 @@ impl StateMachine {
     /// About the size that a snapshot would have. Reads the whole table on this thread.
     pub(super) fn measure_snapshot(&self) -> io::Result<u64> {
         let shared = &self.shared;
-        let _building = shared.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _building = shared.building.lock();
         let ((view, _), mut bytes) = (shared.open_view(), 0);
         for range in SNAPSHOT_RANGES {
             shared.fail_stop(view.read(range, |entries| {
@@ -164,11 +165,11 @@ impl StateMachine {
 
 impl StateMachineState {
     fn applied(&self) -> MutexGuard<'_, AppliedState> {
-        self.applied.lock().unwrap_or_else(PoisonError::into_inner)
+        self.applied.lock()
     }
 
     fn lists(&self) -> MutexGuard<'_, OperatorLists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lists.lock()
     }
 
     /// Fails the replica after an error, because the state of the table is unknown (R10).
@@ -180,7 +181,7 @@ impl StateMachineState {
     }
 
     fn build(&self) -> io::Result<SnapshotFile> {
-        let _building = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _building = self.building.lock();
         self.table.checkpoint().map_err(io::Error::other)?;
         let (view, state) = self.open_view();
         let progress = self.snapshots.progress();

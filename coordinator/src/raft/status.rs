@@ -1,10 +1,10 @@
 //! The status of a replica, translated from openraft's metrics, and its replication lag.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::{Instant as _, LogIdOptionExt as _, ServerState};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::coordinator::ReplicationLag;
 
@@ -132,6 +132,6 @@ impl LagMeter {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReplicationLag> {
-        self.lag.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lag.lock()
     }
 }

@@ -1,9 +1,10 @@
 //! Forwards calls of initiators and participants from a follower to the leader, so that any node serves them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -150,7 +151,7 @@ impl Forwarder {
     /// Drops a connection that reaches the wrong node, so that the host name is resolved again. Pending calls
     /// keep their connection.
     fn drop_misdirected(&self, address: &str, error: &Status) {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         let is_old = |connection: &LeaderConnection| connection.age.allows_reconnect();
         if channels.get(address).is_some_and(is_old) {
             channels.remove(address);
@@ -164,7 +165,7 @@ impl Forwarder {
 
     fn client(&self, address: &str) -> Result<LeaderClient, Status> {
         let renewals = self.connector.renewals();
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(connection) = channels.get(address)
             && connection.renewals == renewals
         {

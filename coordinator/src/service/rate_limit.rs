@@ -1,8 +1,8 @@
 //! Rate limit for calls: a token bucket (R14).
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A token bucket that holds one second's worth of tokens. Its rate may change between calls.
@@ -42,7 +42,7 @@ impl RateLimit {
     /// Takes up to `wanted` tokens for later use, and returns their number. Leaves half of the bucket to calls
     /// that need a token at once.
     pub(super) fn take_spare(&self, per_second: u32, wanted: u32) -> u32 {
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         let taken = wanted.min((bucket.tokens - f64::from(per_second) / 2.0) as u32);
         bucket.tokens -= f64::from(taken);
         taken
@@ -50,7 +50,7 @@ impl RateLimit {
 
     fn take_at(&self, now: Instant, per_second: u32) -> Result<(), RateLimitError> {
         let rate = f64::from(per_second);
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = self.bucket.lock();
         // Concurrent callers may take the lock in a different order than they read the clock.
         let waited = now.saturating_duration_since(bucket.refilled);
         bucket.tokens = rate.min(bucket.tokens + rate * waited.as_secs_f64());

@@ -18,9 +18,10 @@
 
 mod administration;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 use unanimo_table::{Checkpointer, Table};
@@ -188,7 +189,7 @@ impl Bank {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 fn read_redo(transaction: TransactionId, redo: &[u8]) -> Result<Operation, BankError> {

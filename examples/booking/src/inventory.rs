@@ -5,9 +5,10 @@
 //! memory; `commit` writes it to the ledger. The ledger is keyed by transaction, so `commit` is idempotent.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use thiserror::Error;
 use unanimo::TransactionId;
@@ -198,7 +199,7 @@ impl Inventory {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

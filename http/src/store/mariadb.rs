@@ -7,9 +7,9 @@
 
 use std::sync::LazyLock;
 
-use unanimo_core::error_chain;
 use unanimo_messages::{BoxError, Connection, Value};
 use unanimo_sql::loan::{Isolation, Loan};
+use unanimo_values::error_chain;
 
 use super::{DELETE_BATCH, KeyState, halves};
 use crate::identity::{Identity, KeyId, unix_micros};

@@ -7,13 +7,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
-use unanimo_core::error_chain;
 use unanimo_http::{
     BoxError, Caller, Connection, Database, Dialect, Idempotency, IdempotencyOptions, Transaction,
 };
 use unanimo_messages::{Row, Sql, Value};
 use unanimo_service_database::session::{Service, Session};
 use unanimo_service_database::world::World;
+use unanimo_values::error_chain;
 
 use crate::shop::{Shop, long_timeouts, order, send};
 

@@ -7,7 +7,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use thiserror::Error;
-use unanimo_core::{is_pem, normalize_pem};
+use unanimo_values::{is_pem, normalize_pem};
 
 use super::explanation::explain_refusal;
 use super::pem;

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use rustls::pki_types::UnixTime;
 use rustls::{CertificateError, Error, OtherError};
-use unanimo_core::Timestamp;
+use unanimo_values::Timestamp;
 
 /// Why a certificate is refused, as a sentence about "it". Omits the time of the check, which would defeat
 /// the deduplication of log lines.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom as _;
 use tokio::time::{Instant, timeout};
-use unanimo_core::causes;
+use unanimo_values::causes;
 
 use crate::resolver::resolve_host;
 

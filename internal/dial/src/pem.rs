@@ -7,7 +7,7 @@ use std::{fs, io};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use unanimo_core::normalize_pem;
+use unanimo_values::normalize_pem;
 
 /// Maximum size of a file.
 const MAX_BYTES: u64 = 1024 * 1024;

@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::net::lookup_host;
 use tokio::time::Instant;
 use unanimo_trace::LogLimiter;
@@ -100,7 +101,7 @@ impl Resolver {
     }
 
     fn lock(&self) -> MutexGuard<'_, SlowLookups> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! A TLS configuration that follows the system trust store, so that a server's change of CA needs no restart.
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
@@ -60,7 +61,7 @@ impl<T: Clone + Send + 'static> TrustCache<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, CachedConfig<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

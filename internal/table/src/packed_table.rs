@@ -1,7 +1,9 @@
 //! A table that packs many small entries into each entry of a base table.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::batch::check_key;
 use crate::block;
@@ -98,14 +100,14 @@ impl Table for PackedTable {
 
     fn apply(&self, batch: Batch) -> Result<(), TableError> {
         batch.check()?;
-        let _exclusive_apply = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _exclusive_apply = self.applying.lock();
         let blocks = self.pack(&batch)?;
-        let _exclusive = self.visible.write().unwrap_or_else(PoisonError::into_inner);
+        let _exclusive = self.visible.write();
         self.base.apply(blocks)
     }
 
     fn scan(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, TableError> {
-        let _unchanged = self.visible.read().unwrap_or_else(PoisonError::into_inner);
+        let _unchanged = self.visible.read();
         let mut found = Vec::new();
         let mut next = from.to_vec();
         loop {

@@ -4,9 +4,9 @@
 //! the first one, which usually names the cause. So the code that logs such a failure keeps a [`LogLimiter`],
 //! and asks it before each line. A kind of failure that another must not hide gets a limit of its own.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 const DEFAULT_WINDOW: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ impl LogLimiter {
     /// line.
     pub fn admit(&self) -> Option<u64> {
         let now = Instant::now();
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         if counts.window_start.is_none_or(|start| now - start >= self.window) {
             counts.window_start = Some(now);
             counts.admitted = 0;

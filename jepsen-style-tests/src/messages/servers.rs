@@ -1,10 +1,11 @@
 //! The servers of a run, which are killed while the services use them.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::sleep;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_harness::{
     Flavor, KafkaBroker, MariaDbServer, NatsServer, PostgresServer, RabbitMqServer, RedisServer, ServerError,
     SqsServer,
@@ -119,6 +120,6 @@ impl SharedServer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Server> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -5,13 +5,14 @@ use std::io::{self, Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use parking_lot::{Mutex, MutexGuard};
 use tun_rs::SyncDevice;
 
 use super::traffic::Traffic;
@@ -80,9 +81,8 @@ impl Drop for Router {
     }
 }
 
-/// Ignores lock poisoning: each change is atomic, so a panic elsewhere leaves a consistent state.
 fn lock(traffic: &Mutex<Traffic>) -> MutexGuard<'_, Traffic> {
-    traffic.lock().unwrap_or_else(PoisonError::into_inner)
+    traffic.lock()
 }
 
 struct RouterThread {

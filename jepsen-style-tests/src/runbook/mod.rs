@@ -35,8 +35,8 @@ use clap::Args;
 use reference_bank::BankName;
 use reference_bank::transfer::SubmittedTransfer;
 use unanimo_client::{Decision, TransactionId};
-use unanimo_coordinator::until_terminated;
 use unanimo_core::error_chain;
+use unanimo_program::until_terminated;
 use unanimo_transport::{Clock as _, SystemClock};
 
 use deployment::Deployment;

@@ -2,10 +2,11 @@
 //! lock queues, so that checkers can observe its isolation.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -244,7 +245,7 @@ impl Cells {
     }
 
     fn lock(&self) -> MutexGuard<'_, CellsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Nested calls: a store passes the rest of an interactive transaction on to another store.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::transport::Channel;
 use unanimo_participant::{Credentials, Enlistment};
@@ -59,7 +60,7 @@ impl OtherStores {
     }
 
     fn channel(&self, to: &Visit) -> Result<Channel, BoxError> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&to.address) {
             return Ok(channel.clone());
         }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::net::TcpListener;
 use tower::Layer as _;
-use unanimo_coordinator::until_terminated;
 use unanimo_core::{ClusterId, ParticipantId};
 use unanimo_participant::{
     Credentials, CredentialsError, JoinLayer, Participant, ParticipantOptions, ResourceManager, StartError,
     StopReason,
 };
+use unanimo_program::until_terminated;
 use unanimo_table::{Checkpointer, SledOptions, SledTable, Table, TableError};
 use unanimo_transport::Keepalive;
 

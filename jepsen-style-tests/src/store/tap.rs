@@ -2,9 +2,10 @@
 //! calls.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 use unanimo_participant::Endpoint;
@@ -95,8 +96,7 @@ impl Tap {
     }
 
     fn state(&self) -> MutexGuard<'_, TapState> {
-        // Ignores lock poisoning: each change is atomic, so a panic elsewhere leaves a consistent state.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn arrive<M: Message>(&self, method: &str, transaction: &str, request: &Request<M>) -> Arrival {

@@ -2,8 +2,9 @@
 //! numbers are used more often; the first list of the first participant is the hot list.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -139,7 +140,7 @@ impl Writer {
 
     fn append(&mut self, participant: &str) -> Step {
         let slot = self.draw_slot(participant);
-        let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut lists = self.lists.lock();
         lists.values += 1;
         let value = lists.values;
         let appends = lists.appends.entry((participant.to_owned(), slot)).or_default();
@@ -155,7 +156,7 @@ impl Writer {
     fn read(&mut self, participant: &str) -> Step {
         let slot = self.draw_slot(participant);
         let previous = self.random.random_ratio(1, PREVIOUS_IN);
-        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let lists = self.lists.lock();
         let appends = lists.appends.get(&(participant.to_owned(), slot)).copied();
         // The list of the latest append, which may be full.
         let rotation = appends.unwrap_or_default().saturating_sub(1) / MAX_APPENDS;

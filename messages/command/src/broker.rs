@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use unanimo_core::check_setting;
 use unanimo_messages::{BoxError, Message, PublishError, Publisher};
 #[cfg(feature = "kafka")]
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
@@ -17,6 +16,7 @@ use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher};
 #[cfg(feature = "sqs")]
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
+use unanimo_values::check_setting;
 
 use crate::database::url;
 #[cfg(feature = "kafka")]

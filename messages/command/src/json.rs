@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use unanimo_core::Timestamp;
+use unanimo_values::Timestamp;
 
 use crate::letter::{Letter, timestamp};
 

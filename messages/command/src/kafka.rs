@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use tokio::process::Command;
-use unanimo_core::Address;
 use unanimo_messages::BoxError;
 use unanimo_messages_kafka::{KafkaOptions, SaslMechanism, Token, TokenProvider};
+use unanimo_values::Address;
 
 /// Reads `kafkas://USER@HOST:PORT,HOST:PORT`, or `kafka` for plain text. Errors do not quote the URL, which
 /// may contain a password.

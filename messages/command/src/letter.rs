@@ -4,9 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use unanimo_core::Timestamp;
 use unanimo_messages::saga::Instance;
 use unanimo_messages::{DeadLetter, Message, RefusedMessage, Unreadable};
+use unanimo_values::Timestamp;
 
 /// Identifies a message for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

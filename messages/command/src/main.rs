@@ -22,9 +22,9 @@ mod table;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use unanimo_coordinator::{LogFormat, LogOutput, VERSION_AND_COMMIT, log_to, parse_arguments, runtime};
-use unanimo_core::error_chain;
 use unanimo_messages::BoxError;
+use unanimo_program::{LogFormat, LogOutput, VERSION_AND_COMMIT, log_to, parse_arguments, runtime};
+use unanimo_values::error_chain;
 
 use database::DatabaseArguments;
 use operator::OperatorCommand;

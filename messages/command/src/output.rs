@@ -2,7 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use unanimo_core::is_interpreted;
+use unanimo_values::is_interpreted;
 
 /// Prints a result. Returns false if the reader, such as `head`, has closed the pipe.
 pub(crate) fn print(text: &str) -> io::Result<bool> {

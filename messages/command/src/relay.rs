@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::pin::pin;
 
 use clap::Args;
-use unanimo_coordinator::{COMMIT, VERSION, export_metrics, server_signals, watch_exporter};
 use unanimo_messages::{BoxError, Relay};
+use unanimo_program::{COMMIT, VERSION, export_metrics, server_signals, watch_exporter};
 
 use crate::broker::BrokerArguments;
 use crate::database::DatabaseArguments;

@@ -6,10 +6,11 @@
 use std::error::Error;
 use std::ops::Deref;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rdkafka::client::OAuthToken;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -86,10 +87,7 @@ impl Health {
         // The rest of the text has durations and counts, with which each attempt would be logged as a new
         // cause.
         let reason = reason.split(" (after ").next().unwrap_or_default();
-        let (servers, mut cause) = (
-            &self.servers,
-            self.cause.lock().unwrap_or_else(PoisonError::into_inner),
-        );
+        let (servers, mut cause) = (&self.servers, self.cause.lock());
         let failure = match code {
             Code::BrokerTransportFailure | Code::Resolve | Code::OperationTimedOut => {
                 return reason.clone_into(&mut cause);

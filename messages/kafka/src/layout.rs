@@ -14,9 +14,9 @@
 //! leases of the other publishers have expired.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use unanimo_messages::broker::{Failure, Session, TopicLinks};
 
@@ -71,6 +71,6 @@ impl Layouts {
     }
 
     fn latest(&self) -> MutexGuard<'_, HashMap<String, i32>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.latest.lock()
     }
 }

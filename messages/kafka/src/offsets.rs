@@ -14,8 +14,8 @@
 //! choice counts.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
@@ -102,7 +102,7 @@ impl Subscription {
     }
 
     fn unflagged(&self) -> MutexGuard<'_, Option<Loss>> {
-        self.unflagged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unflagged.lock()
     }
 }
 

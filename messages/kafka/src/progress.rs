@@ -1,8 +1,9 @@
 //! Tracks deliveries and acknowledgements, and the offsets that may be committed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_messages::broker::{DeliveryGuard, OutstandingDeliveries};
 
 /// A partition, and an offset in it.
@@ -272,7 +273,7 @@ impl Progress {
     }
 
     fn partitions(&self) -> MutexGuard<'_, BTreeMap<i32, Partition>> {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitions.lock()
     }
 }
 

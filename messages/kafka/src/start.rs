@@ -5,8 +5,7 @@
 //! consumer has never read a topic of this name, and only once: a subscriber remembers its choice until the
 //! group has offsets.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_messages::broker::{Failure, Start, refuse_setting};
 
 use crate::offsets::Subscription;
@@ -83,6 +82,6 @@ impl Origin {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

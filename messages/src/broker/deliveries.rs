@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
@@ -142,7 +143,7 @@ impl<P: Ord + Clone, V: Clone> OutstandingDeliveries<P, V> {
 
 impl<P, V> OutstandingDeliveries<P, V> {
     fn deliveries(&self) -> MutexGuard<'_, BTreeMap<P, OutstandingDelivery<V>>> {
-        self.deliveries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.deliveries.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! A connection shared by many callers, and replaced when it is lost.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, MutexGuard, PoisonError};
 
+use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
 
 use super::Failure;
@@ -80,11 +81,11 @@ impl<S: Session> Link<S> {
 /// A [`Link`] for each topic, for the result of a lookup or a check. Concurrent messages of a topic share one
 /// attempt, and wait for no other topic's.
 #[derive(Debug)]
-pub struct TopicLinks<S>(std::sync::Mutex<HashMap<String, Arc<Link<S>>>>);
+pub struct TopicLinks<S>(parking_lot::Mutex<HashMap<String, Arc<Link<S>>>>);
 
 impl<S> Default for TopicLinks<S> {
     fn default() -> Self {
-        Self(std::sync::Mutex::default())
+        Self(parking_lot::Mutex::default())
     }
 }
 
@@ -119,7 +120,7 @@ impl<S: Session> TopicLinks<S> {
     }
 
     fn links(&self) -> MutexGuard<'_, HashMap<String, Arc<Link<S>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -26,4 +26,4 @@ pub use link::{Link, Session, TopicLinks};
 pub use options::{Start, prefetch_limit, redelivery_time};
 pub use secrets::{AUTHORITIES, CERTIFICATE, KEY, file_roots, identify, password, system_roots, tls, trust};
 pub use socket::{Transport, check_plain_text, connect, is_local, plain_text_refusal};
-pub use unanimo_core::{URL_ESCAPES, error_chain, has_late_at_sign, normalize_pem, trim_secret};
+pub use unanimo_values::{URL_ESCAPES, error_chain, has_late_at_sign, normalize_pem, trim_secret};

@@ -8,7 +8,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
-use unanimo_core::{normalize_pem, trim_secret};
+use unanimo_values::{normalize_pem, trim_secret};
 
 use super::Failure;
 use crate::secret_file;

@@ -15,10 +15,11 @@
 //! After a new connection the check also refuses [tables that are still being copied](crate::copied_tables).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_sql::{BoxError, Connection, Database, Dialect, with_default_timeout};
 
@@ -245,7 +246,7 @@ impl DatabaseWatch {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 }
 

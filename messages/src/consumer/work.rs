@@ -12,10 +12,10 @@ use tokio::select;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use unanimo_core::{causes, panic_text};
 use unanimo_sql::redact::redacted_chain;
 use unanimo_sql::{BoxError, Database, EarlyEnd};
 use unanimo_trace::{LogLimiter, Span, SpanKind, TraceContext};
+use unanimo_values::{causes, panic_text};
 
 use super::database_watch::{DatabaseWatch, WatchedDatabase};
 use super::metrics::ConsumerMetrics;

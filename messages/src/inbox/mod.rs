@@ -25,9 +25,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use metrics::counter;
-use unanimo_core::error_chain;
 use unanimo_sql::schema::{CONSUMER, Schema};
 use unanimo_sql::{BoxError, Connection, Database, Dialect, Sql, TIMEOUT, limit_server_waits};
+use unanimo_values::error_chain;
 
 use crate::message::Message;
 pub(crate) use findings::{MarkRow, collect_findings};

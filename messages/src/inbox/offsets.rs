@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_sql::{BoxError, Database, DatabasePool, READ_COMMITTED, Value};
 
@@ -115,7 +116,7 @@ impl OffsetStore {
     }
 
     fn cursors(&self) -> MutexGuard<'_, CompactionCursors> {
-        self.cursors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cursors.lock()
     }
 
     fn key<'a>(&'a self, log: &'a str) -> OffsetKey<'a> {

@@ -8,8 +8,8 @@
 
 use sha2::{Digest as _, Sha256};
 use thiserror::Error;
-use unanimo_core::error_chain;
 use unanimo_sql::{BoxError, Dialect, Sql, Value};
+use unanimo_values::error_chain;
 use uuid::Uuid;
 
 use super::{EventWithHeaders, SendError};

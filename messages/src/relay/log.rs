@@ -13,12 +13,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::task::AbortOnDropHandle;
-use unanimo_core::error_chain;
-use unanimo_core::participant::Backoff;
 use unanimo_sql::postgres::connector::Connector;
 use unanimo_sql::postgres::replication::{LogEvent, Replication};
 use unanimo_sql::postgres::sql::Sql;
 use unanimo_sql::{BoxError, with_timeout};
+use unanimo_values::Backoff;
+use unanimo_values::error_chain;
 
 /// Reads the publication for logical replication of the outbox: its name as a literal for the replication
 /// protocol, or null if it is missing; the statement that creates it; and the prefix of replication slots.

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use unanimo_core::error_chain;
-use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
+use unanimo_values::Backoff;
+use unanimo_values::error_chain;
 
 /// The first rounds come sooner, because the branches in doubt that defer a migration usually end soon after
 /// a start.
@@ -60,14 +60,14 @@ mod tests {
 
     /// Reports whether each round migrates. Its rounds have these outcomes, and later ones succeed.
     struct ScriptedDatabase {
-        outcomes: std::sync::Mutex<std::vec::IntoIter<Result<Option<String>, BoxError>>>,
+        outcomes: parking_lot::Mutex<std::vec::IntoIter<Result<Option<String>, BoxError>>>,
         rounds: mpsc::UnboundedSender<bool>,
     }
 
     impl Maintenance for ScriptedDatabase {
         async fn maintain(&self, migrates: bool) -> Result<Option<String>, BoxError> {
             self.rounds.send(migrates)?;
-            let mut outcomes = self.outcomes.lock().expect("no round panics");
+            let mut outcomes = self.outcomes.lock();
             outcomes.next().unwrap_or(Ok(None))
         }
     }

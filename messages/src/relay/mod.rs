@@ -36,9 +36,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
-use unanimo_core::error_chain;
-use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
+use unanimo_values::Backoff;
+use unanimo_values::error_chain;
 
 use crate::outbox::header_problem;
 use crate::publisher::Publisher;

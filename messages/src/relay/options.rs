@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use thiserror::Error;
-use unanimo_core::error_chain;
 use unanimo_sql::spelling::recognize;
 use unanimo_sql::{BoxError, Dialect};
+use unanimo_values::error_chain;
 
 /// Options of a relay. Start from [`RelayOptions::new`] and change fields.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use unanimo_core::participant::Backoff;
+use unanimo_values::Backoff;
 
 use crate::message::Message;
 use crate::publisher::PublishError;

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use unanimo_core::participant::Backoff;
 use unanimo_sql::BoxError;
 use unanimo_trace::LogLimiter;
+use unanimo_values::Backoff;
 
 use crate::message::Message;
 use crate::outage::Causes;

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use unanimo_core::IdempotencyKey;
+use unanimo_values::IdempotencyKey;
 
 use super::command::Command;
 use super::step::CallKeys;

@@ -1,10 +1,10 @@
 //! A file with a sender's secrets.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
-use unanimo_core::trim_secret;
+use parking_lot::Mutex;
 use unanimo_messages::secret_file;
+use unanimo_values::trim_secret;
 
 use crate::scheme::Scheme;
 use crate::signature::Keys;
@@ -42,7 +42,7 @@ impl SecretFile {
     }
 
     fn report(&self, failure: Option<&String>) {
-        let mut last = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.failure.lock();
         if last.as_ref() == failure {
             return;
         }

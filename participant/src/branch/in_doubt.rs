@@ -1,8 +1,8 @@
 //! Schedules the inquiries about branches in doubt (R5).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use unanimo_core::participant::{InquirySchedule, commit_target};
@@ -119,6 +119,6 @@ impl BranchesInDoubt {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -10,9 +10,10 @@ mod watermark;
 
 use std::collections::btree_map;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -289,7 +290,7 @@ impl Branches {
     /// Steps the branches whose records are durable. Calls are serialized, so when this one returns, any
     /// concurrent call has also stepped the branches that it took.
     pub(crate) fn confirm_recorded(self: &Arc<Self>) {
-        let _guard = self.confirming.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.confirming.lock();
         for transaction in self.journal.take_recorded() {
             self.step(transaction, BranchInput::Recorded, Requester::Internal);
         }
@@ -384,7 +385,7 @@ impl Branches {
     /// first (R14).
     pub(super) fn remember_read_only(&self, transaction: TransactionId, deadline: Timestamp) {
         let now = self.clock.now();
-        let mut read_only = self.read_only.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read_only = self.read_only.lock();
         let forgotten = read_only.insert(transaction, deadline, now);
         drop(read_only);
         for transaction in forgotten {

@@ -2,8 +2,7 @@
 //! marks at its database server. A mark is a row that records a commit, so that a repeated commit is
 //! recognised.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 use unanimo_core::TransactionId;
 
@@ -65,6 +64,6 @@ impl EarlierRuns {
     }
 
     fn unfinished(&self) -> MutexGuard<'_, Vec<TransactionId>> {
-        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unfinished.lock()
     }
 }

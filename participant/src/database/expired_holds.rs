@@ -221,17 +221,17 @@ mod tests {
     /// once or succeeds.
     #[derive(Clone, Default)]
     struct Database {
-        holds: Arc<std::sync::Mutex<Vec<HoldId>>>,
+        holds: Arc<parking_lot::Mutex<Vec<HoldId>>>,
         has_failed: Arc<AtomicBool>,
     }
 
     impl Database {
         fn add(&self, hold: &str) {
-            self.holds.lock().unwrap().push(HoldId::new(hold).unwrap());
+            self.holds.lock().push(HoldId::new(hold).unwrap());
         }
 
         fn has(&self, hold: &str) -> bool {
-            self.holds.lock().unwrap().iter().any(|one| one.as_str() == hold)
+            self.holds.lock().iter().any(|one| one.as_str() == hold)
         }
 
         /// Returns the number of attempts.
@@ -239,7 +239,7 @@ mod tests {
             let attempts = Cell::new(0);
             let participant = ParticipantId::new("stock").unwrap();
             let find = |limit| {
-                let holds = self.holds.lock().unwrap();
+                let holds = self.holds.lock();
                 ready(Ok(holds.iter().take(limit).cloned().collect()))
             };
             let release = |hold: HoldId| {
@@ -256,7 +256,7 @@ mod tests {
                     if hold.as_str() == "fails-once" && !database.has_failed.swap(true, Ordering::Relaxed) {
                         return Err(ResourceError::unavailable("deadlock"));
                     }
-                    database.holds.lock().unwrap().retain(|other| *other != hold);
+                    database.holds.lock().retain(|other| *other != hold);
                     Ok(true)
                 }
             };

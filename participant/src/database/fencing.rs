@@ -10,9 +10,9 @@
 //! processes fence and deregister it.
 
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use unanimo_core::error_chain;
 
@@ -39,7 +39,7 @@ impl LocalHealth {
     /// Records the reply to a heartbeat. Returns whether this process may fence the processes that the reply
     /// shows as silent.
     pub fn note_heartbeat(&self) -> bool {
-        let mut streak = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streak = self.0.lock();
         let now = Instant::now();
         let unbroken = streak.filter(|streak| now - streak.last <= MAX_INTERVAL);
         let first = unbroken.map_or(now, |streak| streak.first);

@@ -5,9 +5,9 @@
 //! receives that ticket.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::{Cause, Reason};
 
 /// Prefix of a ticket. No JSON text begins with these bytes, so a JSON operation is never mistaken for a
@@ -64,7 +64,7 @@ impl<Q> Handlers<Q> {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, Q>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

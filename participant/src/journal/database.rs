@@ -9,10 +9,11 @@ mod outcomes;
 mod promises;
 
 use std::future::ready;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use unanimo_core::participant::{Watermark, WithheldVote, check_shared_vote, shared_commit_witness};
 use unanimo_core::table::{ClusterIdentity, Witness};
@@ -110,7 +111,7 @@ impl DatabaseJournal {
     }
 
     fn outcomes(&self) -> MutexGuard<'_, RecentOutcomes> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outcomes.lock()
     }
 }
 

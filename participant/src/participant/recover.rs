@@ -1,6 +1,6 @@
 //! Recovery of an open participant, which runs once, and the start of its calls to the coordinators.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use unanimo_core::TransactionId;
 use unanimo_core::participant::RecoveredBranch;
@@ -31,22 +31,14 @@ impl Participant {
             _ = recovered.wait_for(|recovered| *recovered) => return Ok(()),
             reason = inner.lifecycle.stopped() => reason,
         };
-        let recovery_error = inner
-            .recovery_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let recovery_error = inner.recovery_error.lock().take();
         Err(recovery_error.unwrap_or(StartError::Stopped(reason)))
     }
 
     /// Runs recovery in its own task, so that a cancelled caller does not interrupt it.
     fn begin_recovery(&self) {
         let inner = &self.inner;
-        let promises = inner
-            .promises
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let promises = inner.promises.lock().take();
         if let Some(promises) = promises {
             spawn_supervised(&inner.lifecycle, self.clone().run_recovery(promises));
         }
@@ -72,10 +64,7 @@ impl Participant {
             Some(Ok(unpromised)) => unpromised,
             Some(Err(error)) => {
                 // Stored before the shutdown, which wakes the callers that read the error.
-                *inner
-                    .recovery_error
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner) = Some(error);
+                *inner.recovery_error.lock() = Some(error);
                 return self.shutdown().await;
             }
             // The callers of `recover` get the stop reason.

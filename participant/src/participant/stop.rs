@@ -1,7 +1,7 @@
 //! The graceful shutdown of a participant.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -170,11 +170,7 @@ impl Inner {
 
     async fn close_folder(&self, folder: &FolderBackend) {
         folder.store.close();
-        let writer = folder
-            .writer
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let writer = folder.writer.lock().take();
         if let Some(writer) = writer {
             writer.ended().await;
         }

@@ -1,8 +1,8 @@
 //! The slow operations of this process, which may be waiting for locks.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use unanimo_core::deadlock::MAX_WAITS;
 use unanimo_core::{Reason, TransactionId};
@@ -46,6 +46,6 @@ impl LockWaits {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, oneshot::Sender<Reason>>> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiters.lock()
     }
 }

@@ -1,7 +1,6 @@
 //! The batch of commits that the next `sync` of the resource manager makes durable.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use unanimo_core::{Generation, TransactionId};
 
@@ -75,7 +74,7 @@ impl PendingSync {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<PendingCommit>> {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.commits.lock()
     }
 }
 

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -378,7 +378,7 @@ impl StuckBranches {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, StuckState>> {
-        self.branches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.branches.lock()
     }
 }
 

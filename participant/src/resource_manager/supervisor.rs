@@ -12,7 +12,7 @@ use unanimo_core::participant::Backoff;
 use unanimo_core::{Reason, TransactionId, error_chain};
 use unanimo_trace::LogLimiter;
 
-use crate::backoff::Jitter;
+use crate::backoff::{Jitter, up_to};
 use crate::blocking::run_blocking;
 use crate::lifecycle::Lifecycle;
 use crate::resource_error::LostPromise;
@@ -128,7 +128,7 @@ impl CallSupervisor {
 
     /// The backoff for the retries of one call.
     pub(super) fn backoff(&self) -> Backoff {
-        Backoff::new(INITIAL_BACKOFF, self.max_backoff)
+        up_to(INITIAL_BACKOFF, self.max_backoff)
     }
 
     /// The next delay of a backoff, with jitter.

@@ -1,9 +1,10 @@
 //! A call's handle on its transaction, through which the handler joins operations and calls other services.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 use tower::Layer as _;
 use unanimo_client::{Calls, TransactionChannel, TransactionLayer};
@@ -277,7 +278,7 @@ impl Enlistment {
     }
 
     fn lock(&self) -> MutexGuard<'_, CallProgress> {
-        self.call.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.call.progress.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! Writes to the journal first, and to the branch table once records are durable.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use unanimo_core::participant::DurableWatermark;
 use unanimo_core::table::ClusterIdentity;
@@ -227,7 +228,7 @@ impl Store {
 
     /// Moves a batch of finished branches whose records are durable into the table, and returns them. Blocks.
     pub(crate) fn flush_finished(&self) -> Result<Vec<TransactionId>, StopReason> {
-        let _guard = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.flushing.lock();
         let durable = self.journal.durable();
         let (finished, checkpoint) = self.lock().take_batch(durable, self.checkpoint_after);
         let Some(last) = finished.last() else {
@@ -262,7 +263,7 @@ impl Store {
     }
 
     fn closed(&self) -> Option<DurableWatermark> {
-        *self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.closed.lock()
     }
 
     /// Identity of the cluster that this participant belongs to, if known.
@@ -291,8 +292,7 @@ impl Store {
         };
         let sequence = self.append_and_wait(&record).await.map_err(refused_append)?;
         let position = Position(sequence.get());
-        *self.closed.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(DurableWatermark { below, position });
+        *self.closed.lock() = Some(DurableWatermark { below, position });
         Ok(())
     }
 
@@ -319,7 +319,7 @@ impl Store {
     /// Verifies another piece of the journal that the start did not read. False if none is left, and an error
     /// if the piece is damaged or cannot be read. Blocks.
     pub(crate) fn check_unread(&self) -> Result<bool, OpenError> {
-        let mut unread = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unread = self.unread.lock();
         unread.check_next(&self.journal)
     }
 
@@ -367,13 +367,13 @@ impl Store {
     /// Moves everything into the table and checkpoints it, after the writer has ended. Blocks.
     pub(crate) fn flush_and_checkpoint(&self) -> Result<(), StopReason> {
         while !self.flush_finished()?.is_empty() {}
-        let _guard = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.flushing.lock();
         let written = self.put_bookmark().and_then(|()| self.table.checkpoint());
         written.map_err(StopReason::storage)
     }
 
     fn lock(&self) -> MutexGuard<'_, TableQueue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

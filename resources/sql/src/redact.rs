@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::error::Error;
 use std::path::Path;
 
-use unanimo_core::{causes, error_chain};
+use unanimo_values::{causes, error_chain};
 
 use crate::unfit_value::UNTRANSLATABLE;
 

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 
 use thiserror::Error;
-use unanimo_core::{UnfitSetting, check_setting};
+use unanimo_values::{UnfitSetting, check_setting};
 
 use crate::sql::Dialect;
 

@@ -6,7 +6,7 @@
 
 use std::error::Error;
 
-use unanimo_core::{causes, error_chain};
+use unanimo_values::{causes, error_chain};
 
 use crate::loan::postgres_state;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use reference_bank::{AccountError, BankName};
-use unanimo_coordinator::{expanded_path, parse_arguments};
 use unanimo_core::{Address, ClusterId, IdError};
 use unanimo_harness::duration;
+use unanimo_program::{expanded_path, parse_arguments};
 
 use crate::banks::process::BankConfig;
 use crate::cluster::CLUSTER;

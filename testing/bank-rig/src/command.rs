@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use unanimo_coordinator::{export_metrics, until_terminated, watch_exporter};
 use unanimo_harness::faults::Schedule;
 use unanimo_harness::{exit_with_parent, open_log};
+use unanimo_program::{export_metrics, until_terminated, watch_exporter};
 
 use crate::arguments::{Arguments, BankArguments, Command, RunArguments};
 use crate::banks::process;

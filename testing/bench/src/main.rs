@@ -13,8 +13,8 @@ use bench::program_comparison::Comparison;
 use bench::{ClusterSettings, Plan, folder_on_disk, http_cost, retention_cost, single_point};
 use clap::Parser as _;
 use serde::Serialize;
-use unanimo_coordinator::until_terminated;
 use unanimo_harness::{exit_with_parent, open_log};
+use unanimo_program::until_terminated;
 
 use crate::arguments::{Arguments, Command};
 
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     let log = open_log(arguments.command.is_some());
     // Uses the same runtime configuration as a `unanimo` node. The processes share the CPUs, so no process
     // needs a worker for each CPU.
-    let runtime = unanimo_coordinator::runtime();
+    let runtime = unanimo_program::runtime();
     let result = runtime.map_err(AnyError::from).and_then(|runtime| {
         runtime.block_on(async {
             match arguments.command {

@@ -13,9 +13,10 @@ mod log;
 mod session;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::participant::{JournalReading, JournalVerdict, PromiseRecord, Watermark};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Position, RequestHash};
@@ -135,7 +136,7 @@ impl Database {
     }
 
     fn lock(&self) -> MutexGuard<'_, Server> {
-        self.server.lock().unwrap_or_else(PoisonError::into_inner)
+        self.server.lock()
     }
 }
 

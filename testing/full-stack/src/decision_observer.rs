@@ -3,8 +3,9 @@
 //! requires a durable Prepared record at every member that writes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::{Decision, Members, TransactionId};
 use unanimo_proto::storage::decode_decision_record;
 use unanimo_table::{Batch, Entry, Table, TableError};
@@ -147,7 +148,7 @@ impl DecisionObserver {
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }
 
 /// The transaction in a decision record's key.

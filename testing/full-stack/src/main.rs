@@ -36,7 +36,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
-use unanimo_coordinator::{LogFormat, log_to};
+use unanimo_program::{LogFormat, log_to};
 
 /// The allocator of the `unanimo` command. A run makes millions of short-lived allocations.
 #[global_allocator]

@@ -5,10 +5,11 @@ mod testbed;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::testbed::Testbed;
@@ -43,7 +44,7 @@ pub(crate) fn run(
     std::panic::set_hook(Box::new(|panic| {
         // Prints the panic immediately, because the process may crash during the cleanup.
         let _ = writeln!(io::stderr(), "{panic}");
-        let mut panics = PANICS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut panics = PANICS.lock();
         panics.push(panic.to_string());
     }));
     let started = process_clock::real_monotonic();
@@ -197,7 +198,7 @@ impl Run {
             self.notes.record_violation("simulation_ended", error.to_string());
             return false;
         }
-        let panics = std::mem::take(&mut *PANICS.lock().unwrap_or_else(PoisonError::into_inner));
+        let panics = std::mem::take(&mut *PANICS.lock());
         for panic in &panics {
             self.notes.record_violation("panicked", panic.clone());
         }

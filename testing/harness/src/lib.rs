@@ -132,4 +132,4 @@ pub use testing::waiting::{
 #[cfg(feature = "sql")]
 pub use testing::{absent_standby::AbsentStandby, mistakes};
 #[cfg(feature = "coordinator")]
-pub use unanimo_coordinator::duration;
+pub use unanimo_program::duration;

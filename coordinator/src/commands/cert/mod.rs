@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand, value_parser};
 use unanimo_core::access::{AllowedMembers, Role};
 use unanimo_core::{Address, ClientId, ClusterId, OperatorId, ParticipantId};
+use unanimo_program::expanded_path;
 
-use super::arguments::expanded_path;
 use crate::config::Config;
 use authority::{AUTHORITY, Authority, HostPattern, hosts_of_node};
 use files::exists;

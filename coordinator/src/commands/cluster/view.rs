@@ -3,10 +3,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use unanimo_proto::v1;
@@ -298,7 +299,7 @@ impl Default for SharedChannels {
 
 impl Connector for SharedChannels {
     fn channel(&self, address: &str) -> Result<Channel, BadAddress> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use unanimo_core::{TransactionId, error_chain};
+use unanimo_program::expanded_path;
+use unanimo_program::until_terminated;
 use unanimo_proto::Outcome;
 use unanimo_proto::v1::{ResolveTransactionRequest, resolve_transaction_request};
 use unanimo_transport::Connector;
 
 use super::{ANY_NODE, ClusterOperator, Operator};
-use crate::commands::arguments::expanded_path;
-use crate::process::until_terminated;
 pub use error::BackupError;
 
 /// The commands about backups and lost clusters.

@@ -1,9 +1,9 @@
 //! What this node has seen lately: elections, and as the leader its decisions and the participants' activity.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::ParticipantId;
 use unanimo_proto::v1::{DecisionSample, ParticipantOutcomes};
@@ -19,7 +19,7 @@ pub(in crate::driver) struct Elections(Mutex<VecDeque<(Leader, Instant)>>);
 
 impl Elections {
     fn lock(&self) -> MutexGuard<'_, VecDeque<(Leader, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,9 +5,9 @@
 //! answers well while it aborts everything, and only its outcomes show that.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::{AbortReason, Cause, Decision, Members, ParticipantId, Reason, TransactionId};
 use unanimo_core::{abbreviate, in_one_line};
@@ -124,7 +124,7 @@ impl ActivityRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Observation>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

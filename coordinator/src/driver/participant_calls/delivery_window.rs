@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until};
 use unanimo_core::participant::Backoff;
@@ -34,7 +35,7 @@ pub(crate) struct DeliveryWindows {
 
 impl DeliveryWindows {
     pub(super) fn of(&self, participant: &ParticipantId) -> Arc<DeliveryWindow> {
-        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.windows.lock();
         if let Some(window) = windows.get(participant) {
             return Arc::clone(window);
         }
@@ -211,7 +212,7 @@ impl DeliveryWindow {
 
     fn state(&self) -> MutexGuard<'_, WindowState> {
         // The state is consistent between any two statements, so a panic elsewhere leaves it usable.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

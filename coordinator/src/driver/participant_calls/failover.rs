@@ -16,8 +16,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 use tonic::{Code, Status, TimeoutExpired};
 use unanimo_core::table::Addresses;
@@ -184,7 +185,7 @@ impl Affinities {
     }
 
     fn lock(&self) -> MutexGuard<'_, Branches> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

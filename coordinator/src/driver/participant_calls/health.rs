@@ -5,10 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::{ClusterId, Generation, Members, ParticipantId};
@@ -184,7 +185,7 @@ impl HealthRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, LeadershipHealth> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -392,7 +393,7 @@ impl ParticipantHealth {
     }
 
     fn lock(&self) -> MutexGuard<'_, HealthRecord> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Reports of lock waits, in which the leader looks for [deadlocks](unanimo_core::deadlock).
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use unanimo_core::TransactionId;
 use unanimo_core::deadlock::{LockWait, Reporter, WaitGraph};
@@ -26,7 +25,7 @@ impl Driver {
     /// Returns the waiters that have to give up.
     pub(crate) fn report_waits(&self, reporter: Reporter, waits: Vec<LockWait>) -> Vec<TransactionId> {
         let LockWaits { graph, origin } = &self.requests.lock_waits;
-        let mut graph = graph.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut graph = graph.lock();
         graph.report(reporter, waits, origin.elapsed())
     }
 }

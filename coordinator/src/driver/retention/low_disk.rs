@@ -8,10 +8,11 @@
 //! Each node computes its own reserve. Retries, aborts, adoptions and expiry continue, and live on that reserve.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock, Weak};
+use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::RwLock;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
@@ -30,7 +31,7 @@ pub(in crate::driver) struct LowDisk(RwLock<Option<(NodeId, DiskSpace)>>);
 impl LowDisk {
     /// Refuses a new transaction while a disk is low.
     pub(in crate::driver) fn check(&self) -> Result<(), DriverError> {
-        let low = *self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let low = *self.0.read();
         low.map_or(Ok(()), |(node, space)| {
             Err(DriverError::DiskLow {
                 node,
@@ -41,7 +42,7 @@ impl LowDisk {
     }
 
     fn set(&self, low: Option<(NodeId, DiskSpace)>) {
-        let before = std::mem::replace(&mut *self.0.write().unwrap_or_else(PoisonError::into_inner), low);
+        let before = std::mem::replace(&mut *self.0.write(), low);
         match (before, low) {
             (None, Some((node, space))) => tracing::warn!(
                 %node,

@@ -1,8 +1,9 @@
 //! This node's view of cluster time (R8).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::Timestamp;
 use unanimo_core::coordinator::{ClusterClock, WallClocks};
@@ -72,6 +73,6 @@ impl ClusterTime {
     }
 
     fn clock(&self) -> MutexGuard<'_, ClusterClock> {
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clock.lock()
     }
 }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::{Members, ParticipantId, TransactionId};
 use unanimo_proto::Inquiry;
@@ -112,7 +112,7 @@ impl InDoubtTransactions {
     }
 
     fn lock(&self) -> MutexGuard<'_, InDoubtMap> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! Requests to the task of a transaction. The task drains the queue in order.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -68,6 +68,6 @@ impl Inbox {
     }
 
     fn requests(&self) -> MutexGuard<'_, Vec<TaskRequest>> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requests.lock()
     }
 }

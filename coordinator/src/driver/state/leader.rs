@@ -1,8 +1,9 @@
 //! The term in which this node admits transactions, and the transactions that it runs. Stepping down ends
 //! both.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use unanimo_core::TransactionId;
 
@@ -43,7 +44,7 @@ impl LeaderState {
 
     pub(in crate::driver) fn running(&self) -> MutexGuard<'_, ActiveTransactions> {
         // The map is consistent between any two statements, so a panic elsewhere leaves it usable.
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     pub(in crate::driver) fn runs(&self, transaction: TransactionId) -> bool {

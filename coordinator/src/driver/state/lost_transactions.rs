@@ -4,9 +4,9 @@
 //! In memory only: members in doubt inquire again, so a new leader rebuilds this state within seconds.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::coordinator::{InquiredRequest, Node, check_decision};
 use unanimo_core::table::Proposal;
@@ -141,7 +141,7 @@ impl LostTransactions {
     }
 
     fn lock(&self) -> MutexGuard<'_, LostRequests> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

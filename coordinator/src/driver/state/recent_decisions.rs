@@ -4,10 +4,10 @@
 //! neither an idle leader from an absent one, nor a low rate from a leader that took over in mid-interval.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::{Decision, Timestamp};
 use unanimo_proto::v1::DecisionSample;
 
@@ -83,7 +83,7 @@ impl RecentDecisions {
 
     /// Locks the state, and brings it up to `now`.
     fn at(&self, now: Timestamp) -> MutexGuard<'_, DecisionSamples> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now = now.unix_ms();
         // Callers read the clock before they get the lock, so their times are slightly out of order.
         let now = match state.led_until {

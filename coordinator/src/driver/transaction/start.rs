@@ -1,8 +1,9 @@
 //! Starts the tasks of transactions, within the in-flight limit. Each id has one task at most.
 
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use unanimo_core::coordinator::{CommitRequest, may_have_lost};
 use unanimo_core::table::DecisionRecord;
 use unanimo_core::{Decision, Members, Timestamp, Transaction, TransactionEffect, TransactionId};

@@ -14,12 +14,13 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::oneshot;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_journal::{
     AppendError, Disk, Journal, JournalFailure, OpenError, Options, ReadError, Sequence, Writer,
@@ -111,7 +112,7 @@ impl LogStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, LogIndex> {
-        self.shared.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.index.lock()
     }
 
     /// Appends one entry. `flushed` is completed once this entry and all earlier ones are durable.
@@ -156,7 +157,7 @@ impl LogStore {
     ) -> Result<Sequence, AppendError> {
         let slot = Arc::new(Mutex::new(Some(callback)));
         let taken = Arc::clone(&slot);
-        let take = |slot: &Mutex<Option<_>>| slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let take = |slot: &Mutex<Option<_>>| slot.lock().take();
         let appended = self.shared.journal.append(record, move |result| {
             if let Some(callback) = take(&taken) {
                 callback.io_completed(result.map_err(to_io_error));

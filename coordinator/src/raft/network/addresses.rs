@@ -6,11 +6,12 @@
 //! messages, too: see [`stale_copy`](super::stale_copy).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::stale_copy::Listing;
@@ -61,14 +62,14 @@ impl Addresses {
     /// The address to try next.
     pub(in crate::raft) fn next(&self, node: u64, default: &str) -> String {
         let mut all = self.all(node, default);
-        let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = self.failed.lock();
         let untried = all.iter().position(|address| failed.get(&node) != Some(address));
         all.swap_remove(untried.unwrap_or_default())
     }
 
     /// Makes [`next`](Self::next) try another address, if there is one.
     pub(super) fn note_failure(&self, node: u64, address: &str) {
-        let mut failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failed = self.failed.lock();
         if failed.get(&node).is_none_or(|known| known != address) {
             failed.insert(node, address.to_owned());
         }

@@ -5,9 +5,9 @@
 //! A pooled connection is established in the background, and the next client finds it ready.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use unanimo_proto::internal::raft_client::RaftClient;
@@ -68,14 +68,14 @@ impl ConnectionPool {
     /// The most recently used connection to this address. Closes dead connections, and connections to other
     /// addresses of the node.
     pub(in crate::raft) fn take(&self, node: u64, address: &str, timeout: Duration) -> Option<Connection> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.get_mut(&node)?;
         connections.retain(|connection| connection.address == address && !connection.is_dead(timeout));
         connections.pop()
     }
 
     pub(in crate::raft) fn put(&self, node: u64, connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let connections = idle.entry(node).or_default();
         if connections.len() < IDLE_PER_NODE {
             connections.push(connection);

@@ -13,12 +13,13 @@
 use std::cmp::Reverse;
 use std::error::Error;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
@@ -294,12 +295,12 @@ pub(in crate::raft) struct LeaderContact {
 
 impl LeaderContact {
     pub(super) fn note_message(&self) {
-        *self.last_message.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.last_message.lock() = Some(Instant::now());
     }
 
     /// Whether a leader has sent a message within `time`.
     pub(in crate::raft) fn within(&self, time: Duration) -> bool {
-        let last = *self.last_message.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.last_message.lock();
         last.is_some_and(|last| last.elapsed() <= time)
     }
 

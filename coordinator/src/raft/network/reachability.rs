@@ -1,14 +1,14 @@
 //! Logs once when a node becomes unreachable for replication or for vote requests, and once when it answers
 //! again.
 //!
-//! openraft logs dozens of messages a second for each dead node. [`LOG_FILTER`](crate::LOG_FILTER) suppresses
+//! openraft logs dozens of messages a second for each dead node. [`LOG_FILTER`](unanimo_program::LOG_FILTER) suppresses
 //! those, and this module replaces them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::raft::types::NodeId;
@@ -94,7 +94,7 @@ impl Reachability {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Outage>> {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outages.lock()
     }
 }
 

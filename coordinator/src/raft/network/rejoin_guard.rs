@@ -5,9 +5,10 @@
 //! log. If the log is lost later, the marker shows that the node is not new.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tonic::Status;
 use unanimo_journal::DiskExecutor;
 use unanimo_proto::{ErrorReason, refusal};
@@ -44,7 +45,7 @@ impl RejoinGuard {
     /// Lets the node answer. `write_marker` runs before the first vote or acknowledgement.
     pub(in crate::raft) fn admit(&self, write_marker: WriteMarker) {
         if !self.admitted.load(Ordering::Acquire) {
-            *self.write_marker.lock().unwrap_or_else(PoisonError::into_inner) = Some(write_marker);
+            *self.write_marker.lock() = Some(write_marker);
             self.admitted.store(true, Ordering::Release);
         }
     }
@@ -77,11 +78,7 @@ impl RejoinGuard {
 
     async fn mark(self: Arc<Self>) {
         let _writing = self.writing.lock().await;
-        let write = self
-            .write_marker
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let write = self.write_marker.lock().take();
         let Some(write) = write else { return };
         let written = run_blocking(self.background, write).await;
         if let Err(error) = written.and_then(|written| written) {

@@ -8,10 +8,11 @@
 //! distinguish them.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
@@ -165,7 +166,7 @@ impl RaftService {
             .map(move |request| request.and_then(|request| service.append_request(request)))
             .scan(refusal, |refusal, request| {
                 let request = request.map_err(|status| {
-                    *refusal.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+                    *refusal.lock() = Some(status);
                 });
                 std::future::ready(request.ok())
             })
@@ -232,7 +233,7 @@ impl Raft for RaftService {
         // The error of a refused request follows the replies to the earlier ones.
         let stopping = self.stopping.clone();
         let last = futures::stream::once(async move {
-            let refused = refusal.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let refused = refusal.lock().take();
             refused
                 .or_else(|| stopping.is_cancelled().then(|| stopped_status("shutdown")))
                 .map(Err)

@@ -6,9 +6,10 @@
 //! start. After a disk error the store writes nothing more (R10), and the caller has to stop the replica.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use unanimo_core::ClusterId;
 use unanimo_journal::{Disk, DiskFile};
@@ -178,7 +179,7 @@ impl SnapshotStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<PublishedSnapshot>> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock()
     }
 
     pub(in crate::raft) fn newest(&self) -> Option<SnapshotFile> {

@@ -8,8 +8,9 @@
 //! for a write-back of the memtable, and delay every decision. So [`OperatorLists`] has these lists.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use unanimo_core::ParticipantId;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::table::{AuditEntry, AuditId, CommandOutcome, RegistryEntry, Revocation};
@@ -77,11 +78,11 @@ impl RegistrationCache {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, CachedRegistrations> {
-        self.cached.read().unwrap_or_else(PoisonError::into_inner)
+        self.cached.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, CachedRegistrations> {
-        self.cached.write().unwrap_or_else(PoisonError::into_inner)
+        self.cached.write()
     }
 }
 
@@ -119,8 +120,8 @@ impl OperatorLists {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
 
+    use parking_lot::Mutex;
     use unanimo_core::table::{Addresses, Witness};
     use unanimo_core::{Generation, Position};
     use unanimo_proto::storage::encode_registration;
@@ -137,7 +138,7 @@ mod tests {
     impl Table for InterruptedTable {
         fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
             let value = self.table.get(key);
-            let hook = self.after_read.lock().unwrap().take();
+            let hook = self.after_read.lock().take();
             hook.into_iter().for_each(|hook| hook());
             value
         }

@@ -15,9 +15,10 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use parking_lot::{Mutex, RwLock};
 use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::table::{Level, Settings};
 use unanimo_table::{Batch, Entry, Table, TableError};
@@ -77,7 +78,7 @@ impl KeyIndex {
 
     fn transactions_of(&self, slot: &[u8]) -> Vec<Transaction> {
         let hash = self.hasher.hash_one(slot);
-        let locations = self.locations.read().unwrap_or_else(PoisonError::into_inner);
+        let locations = self.locations.read();
         let found = locations.range((hash, [0; 16])..=(hash, [0xFF; 16]));
         found.map(|(_, transaction)| *transaction).collect()
     }
@@ -110,12 +111,12 @@ impl Table for KeyIndex {
             return Ok(found);
         }
         // A batch may have passed the key to another transaction between the two reads.
-        let _unchanged = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _unchanged = self.applying.lock();
         self.find(slot, &self.transactions_of(slot))
     }
 
     fn apply(&self, mut batch: Batch) -> Result<(), TableError> {
-        let _applying = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _applying = self.applying.lock();
         let is_moving = self.stores_by_transaction.load(Ordering::Relaxed);
         let (mut moves, mut added, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         for (key, value) in batch.changes() {
@@ -134,7 +135,7 @@ impl Table for KeyIndex {
         for (from, to, value) in moves {
             batch.remove(from).put(to, value);
         }
-        let locations = || self.locations.write().unwrap_or_else(PoisonError::into_inner);
+        let locations = || self.locations.write();
         locations().extend(added);
         self.base.apply(batch)?;
         let mut locations = locations();

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_table::{Batch, Entry, Table, TableError};
 
 use super::key_index::{restore, split};
@@ -33,7 +33,7 @@ pub(in crate::raft) struct ReadView<'a> {
 
 impl BeforeImages {
     fn lock(&self) -> MutexGuard<'_, Option<Images>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Applies a batch and runs `after_apply` under one lock, so that no view opens between the two.

@@ -48,7 +48,7 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
     let mut answers = peer.stream_append(stream, option.clone()).await.unwrap();
     assert_eq!(answers.next().await.unwrap().unwrap(), Ok(Some(log_id(1, 5))));
     let sent_before = [("vote", 1), ("snapshot", 1), ("append", 1)];
-    assert_eq!(*other.received.lock().unwrap(), sent_before);
+    assert_eq!(*other.received.lock(), sent_before);
 
     // Another node leads and has advanced the commit index.
     caller.log.save_vote(&Vote::new_committed(2, 2)).await.unwrap();
@@ -64,11 +64,11 @@ async fn a_deposed_leader_sends_nothing_under_its_old_vote() {
         option.clone(),
     );
     assert!(sent.await.is_err());
-    assert_eq!(*other.received.lock().unwrap(), sent_before);
+    assert_eq!(*other.received.lock(), sent_before);
 
     // A pre-vote is exempt from the check, because it names a future term.
     peer.pre_vote(VoteRequest::new(Vote::new(3, 1), None), option)
         .await
         .unwrap();
-    assert_eq!(other.received.lock().unwrap().last(), Some(&("pre-vote", 3)));
+    assert_eq!(other.received.lock().last(), Some(&("pre-vote", 3)));
 }

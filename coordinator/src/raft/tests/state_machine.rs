@@ -1,11 +1,12 @@
 //! Applying entries leads to the same table however they are batched, and wherever a crash interrupts them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::storage::RaftStateMachine as _;
+use parking_lot::Mutex;
 use unanimo_core::table::{
     Addresses, AuditEntry, ClusterIdentity, Command, DecisionTable, Horizon, Level, Proposal, RegistryEntry,
     Revocation, Setting, View as _, Witness,
@@ -230,7 +231,7 @@ async fn replay_after_a_crash_between_any_two_batches_yields_the_same_table() {
         // Applying entries must not scan the table, because a scan waits for a write-back and would delay
         // decisions.
         assert_eq!(table.scans.load(Ordering::Relaxed), scans, "seed {seed}");
-        let states = table.states.lock().unwrap().clone();
+        let states = table.states.lock().clone();
         assert_eq!(states.len(), log.len(), "each entry is one batch");
         for state in states {
             let restarted = MemoryTable::new();
@@ -287,7 +288,7 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
             .await
             .unwrap();
     }
-    table.batches.lock().unwrap().clear();
+    table.batches.lock().clear();
     let largest = [
         fill((1_000..).map(decide), accepted),
         fill((0..).map(acknowledge), accepted),
@@ -298,7 +299,7 @@ async fn the_largest_accepted_entries_fit_into_one_batch_each() {
         let entries = [entry(1, 2 * index, &before), entry(1, 2 * index + 1, &commands)];
         apply(&mut machine, entries).await.unwrap();
     }
-    let batches = table.batches.lock().unwrap().clone();
+    let batches = table.batches.lock().clone();
     assert_eq!(batches.len(), 2, "{batches:?}");
     assert!(
         batches
@@ -428,9 +429,9 @@ impl Table for RecordingTable {
     }
 
     fn apply(&self, batch: Batch) -> Result<(), TableError> {
-        self.batches.lock().unwrap().push(batch.bytes());
+        self.batches.lock().push(batch.bytes());
         self.table.apply(batch)?;
-        self.states.lock().unwrap().push(contents(&self.table));
+        self.states.lock().push(contents(&self.table));
         Ok(())
     }
 

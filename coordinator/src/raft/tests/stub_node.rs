@@ -1,12 +1,13 @@
 //! A stub node that grants every request, and a client that calls it.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use openraft::storage::RaftLogStorage as _;
 use openraft::{BasicNode, RaftNetworkFactory as _};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -34,7 +35,7 @@ pub(super) struct StubNode {
 
 impl StubNode {
     fn record(&self, call: &'static str, vote: Option<wire::Vote>) -> Option<wire::Vote> {
-        self.received.lock().unwrap().push((call, vote.unwrap().term));
+        self.received.lock().push((call, vote.unwrap().term));
         vote
     }
 }

@@ -8,6 +8,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Response, Status};
 use unanimo_core::ParticipantId;
 use unanimo_core::table::{Addresses, Level, RegistryEntry};
+use unanimo_program::{COMMIT, VERSION};
 use unanimo_proto::MalformedMessage;
 use unanimo_proto::v1::{self, get_status_reply, participant_status::Health};
 use unanimo_transport::{Clock, Credentials};
@@ -19,7 +20,6 @@ use crate::driver::{Driver, Failure, HealthReport};
 use crate::process::DiskSpaceReader;
 use crate::raft::{NodeStatus, Replica, Role};
 use crate::service::GrpcResult;
-use crate::{COMMIT, VERSION};
 
 /// Maximum participants in one reply. With the longest names, addresses and errors they take 3.4 MiB of the 4
 /// MiB that a message may have.

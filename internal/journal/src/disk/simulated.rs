@@ -1,7 +1,9 @@
 //! A disk in memory, with injected lost writes, torn writes and errors.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::disk::simulated_file::{SimulatedFile, SplitMix64};
 use crate::disk::simulated_machine::{EntryChange, Machine, UnsyncedLoss, count_down};
@@ -144,8 +146,7 @@ impl SimulatedDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Machine> {
-        // Ignores poisoning, because the panic has already failed the test.
-        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+        self.machine.lock()
     }
 
     fn handle(&self, file: u64, boot: u64) -> Arc<dyn DiskFile> {

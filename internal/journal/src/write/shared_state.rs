@@ -1,7 +1,9 @@
 //! The journal's state with its lock, and the wake-up of the writer.
 
-use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Instant;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::error::JournalFailure;
 use crate::options::Options;
@@ -25,10 +27,9 @@ impl SharedState {
         }
     }
 
-    /// Locks the state, ignoring poisoning. Callbacks never run under the lock, so only a failed assertion
-    /// can poison it, and the writer then still needs the state to mark the journal as failed.
+    /// Callbacks never run under this lock.
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Wakes the writer if it is waiting for the kind of work that is now queued.
@@ -66,7 +67,7 @@ impl SharedState {
         let mut state = self.lock();
         while !state.wants_writer() {
             state.sleep = Sleep::UntilAnyWork;
-            state = self.work.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.work.wait(&mut state);
         }
         self.linger_with(state);
     }
@@ -86,8 +87,7 @@ impl SharedState {
                 break;
             }
             state.sleep = Sleep::UntilUrgentWork;
-            let waited = self.work.wait_timeout(state, left);
-            (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            self.work.wait_for(&mut state, left);
         }
         state.sleep = Sleep::Awake;
     }

@@ -1,8 +1,9 @@
 //! The callers that wait for a checkpoint, and how long the writer lingers for more of them.
 
 use std::collections::VecDeque;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::TableError;
 
@@ -52,7 +53,7 @@ pub(crate) enum Work {
 
 impl CheckpointQueue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Queues the callback. If no checkpoint will follow, calls it immediately with the error.
@@ -124,10 +125,10 @@ impl CheckpointQueue {
     /// Blocks while the queue is open and empty, then lingers, unless a caller is urgent.
     pub(crate) fn wait_for_work(&self) {
         let idle = |state: &mut QueueState| state.waiting.is_empty() && matches!(state.phase, Phase::Open);
-        let waited = self.changed.wait_while(self.lock(), idle);
-        let state = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        self.changed.wait_while(&mut state, idle);
         let lingers = |state: &mut QueueState| !state.urgent && matches!(state.phase, Phase::Open);
-        drop(self.changed.wait_timeout_while(state, LINGER, lingers));
+        self.changed.wait_while_for(&mut state, lingers, LINGER);
     }
 
     /// Makes the failure final, runs the hooks, and returns the callers that arrived during the checkpoint.

@@ -1,7 +1,8 @@
 //! A sled database with a watchdog for its blocking calls.
 
 use std::ops::Deref;
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 use crate::sled_table::handle::{SledHandle, catch};
 use crate::sled_table::watchdog::watch;
@@ -21,7 +22,7 @@ impl Database {
     }
 
     pub(crate) fn apply(&self, batch: sled::Batch) -> sled::Result<()> {
-        let _exclusive = BATCH_LOCK.write().unwrap_or_else(PoisonError::into_inner);
+        let _exclusive = BATCH_LOCK.write();
         let _watched = watch("apply a batch", self.handle());
         self.handle().apply_batch(batch)
     }
@@ -40,7 +41,7 @@ impl Database {
 }
 
 fn flush(handle: &SledHandle) -> sled::Result<()> {
-    let _shared = BATCH_LOCK.read().unwrap_or_else(PoisonError::into_inner);
+    let _shared = BATCH_LOCK.read();
     let _watched = watch("flush", handle);
     handle.flush().map(drop)
 }

@@ -14,7 +14,8 @@ use std::fmt;
 use std::fs::File;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError, RwLock};
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::batch::check_key;
 use crate::digest::Digest;
@@ -217,7 +218,7 @@ impl Table for SledTable {
 
     fn apply(&self, batch: Batch) -> Result<(), TableError> {
         batch.check()?;
-        let mut log_end = self.applying.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut log_end = self.applying.lock();
         self.failure.check()?;
         if batch.is_empty() {
             return Ok(());
@@ -229,7 +230,7 @@ impl Table for SledTable {
                 self.checkpoint()?;
             }
         }
-        let mut digest = *self.digest.read().unwrap_or_else(PoisonError::into_inner);
+        let mut digest = *self.digest.read();
         digest.batches += 1;
         let mut changes = self.call("read a batch's old values", |database| {
             let mut changes = sled::Batch::default();
@@ -260,7 +261,7 @@ impl Table for SledTable {
             Ok(changes)
         })?;
         changes.insert(DIGEST_KEY, digest.to_bytes().as_slice());
-        let mut visible = self.digest.write().unwrap_or_else(PoisonError::into_inner);
+        let mut visible = self.digest.write();
         self.call("apply a batch", |database| database.apply(changes))?;
         *visible = digest;
         Ok(())
@@ -268,7 +269,7 @@ impl Table for SledTable {
 
     fn scan(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, TableError> {
         // Held to the end, so that the scan sees one state of the table.
-        let _visible = self.digest.read().unwrap_or_else(PoisonError::into_inner);
+        let _visible = self.digest.read();
         self.failure.check()?;
         if until.is_some_and(|until| until <= from) {
             return Ok(Vec::new());
@@ -292,12 +293,9 @@ impl Table for SledTable {
     }
 
     fn checkpoint(&self) -> Result<(), TableError> {
-        let mut checkpoint_count = self
-            .checkpoint_count
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut checkpoint_count = self.checkpoint_count.lock();
         self.failure.check()?;
-        let batches = self.digest.read().unwrap_or_else(PoisonError::into_inner).batches;
+        let batches = self.digest.read().batches;
         self.call("flush", Database::flush)?;
         self.file
             .sync_data()
@@ -384,7 +382,7 @@ mod tests {
             assert_eq!(result.unwrap_err().to_string(), first.to_string());
         }
         assert_eq!(
-            table.checkpoint_count.lock().unwrap().batches(),
+            table.checkpoint_count.lock().batches(),
             1,
             "a failed checkpoint must not be counted"
         );

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write as _};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::sled_table::handle::SledHandle;
 
@@ -75,7 +76,7 @@ impl Drop for WatchedCall {
 /// The operating system refuses to start a thread.
 pub(crate) fn start() -> io::Result<()> {
     static STARTED: Mutex<bool> = Mutex::new(false);
-    let mut started = STARTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut started = STARTED.lock();
     if !*started {
         let thread = thread::Builder::new().name("table-watchdog".to_owned());
         thread.spawn(run)?;
@@ -169,7 +170,7 @@ fn end_process(overdue: &OverdueCall) -> ! {
 }
 
 fn lock() -> MutexGuard<'static, Calls> {
-    CALLS.lock().unwrap_or_else(PoisonError::into_inner)
+    CALLS.lock()
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::io;
-use std::sync::PoisonError;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -92,7 +91,7 @@ impl BackgroundWriter {
         &self,
         work: impl FnOnce(&WriteBack) -> Result<T, TableError>,
     ) -> Option<Result<T, TableError>> {
-        let access = self.access.lock().unwrap_or_else(PoisonError::into_inner);
+        let access = self.access.lock();
         // Dropped before the lock is released, so that this is never the last reference to the table.
         let table = access.upgrade()?;
         Some(work(&table))

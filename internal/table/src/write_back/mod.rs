@@ -7,7 +7,9 @@ mod state;
 
 use std::fmt;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use crate::batch::check_key;
 use crate::write_back::background_writer::BackgroundWriter;
@@ -83,7 +85,7 @@ impl Table for WriteBackTable {
 
 impl Drop for WriteBackTable {
     fn drop(&mut self) {
-        *self.access.lock().unwrap_or_else(PoisonError::into_inner) = Weak::new();
+        *self.access.lock() = Weak::new();
         // This last write-back is not needed for durability, but shortens the replay at the next start. If
         // the table had already failed, that error was reported, and another message would distract from it.
         let had_failed = self.write_back.has_failed();

@@ -5,7 +5,9 @@
 //! acknowledgements of a transaction read the same keys soon after its decision. Other keys are read from the
 //! read cache, or from the base table.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, OnceLock, Weak};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::write_back::memtable::{Change, Memtable};
 use crate::write_back::read_cache::ReadCache;
@@ -20,7 +22,8 @@ pub(crate) struct WriteBack {
     memory: RwLock<Memory>,
     /// Held for writing during a write-back, so that memtables are applied in order, and for reading by
     /// scans, which would otherwise combine an old memtable with a newer base table.
-    writing_back: RwLock<()>,
+    /// The standard lock, because its poison tells of a panic during a write-back.
+    writing_back: std::sync::RwLock<()>,
     failure: OnceLock<TableError>,
 }
 
@@ -40,7 +43,7 @@ impl WriteBack {
         Self {
             base,
             memory: RwLock::default(),
-            writing_back: RwLock::default(),
+            writing_back: std::sync::RwLock::default(),
             failure: OnceLock::new(),
         }
     }
@@ -83,7 +86,7 @@ impl WriteBack {
     ) -> Result<Vec<Entry>, TableError> {
         // Held until the end of the scan, so that no write-back changes the base table after the memtable was
         // read.
-        let _unchanged = self.writing_back.read().unwrap_or_else(PoisonError::into_inner);
+        let _unchanged = self.writing_back.read();
         let changes = {
             let memory = self.read();
             self.check()?;
@@ -101,7 +104,7 @@ impl WriteBack {
     /// Applies the active memtable to the base table, and returns the number of its keys. Waits for a
     /// write-back that is already running.
     pub(crate) fn write_back(&self) -> Result<usize, TableError> {
-        let _writing = self.writing_back.write().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing_back.write();
         let memtable = {
             let mut memory = self.write();
             self.check()?;
@@ -156,11 +159,11 @@ impl WriteBack {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Memory> {
-        self.memory.read().unwrap_or_else(PoisonError::into_inner)
+        self.memory.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Memory> {
-        self.memory.write().unwrap_or_else(PoisonError::into_inner)
+        self.memory.write()
     }
 
     /// Returns the first error if the base table has failed.

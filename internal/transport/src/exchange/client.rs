@@ -1,12 +1,13 @@
 //! The client side of a stream, with a fallback to unary calls for servers without streams.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
@@ -273,7 +274,7 @@ impl<E: Exchange> StreamClient<E> {
     }
 
     fn lock(&self) -> MutexGuard<'_, ClientState<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

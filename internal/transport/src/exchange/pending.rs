@@ -1,10 +1,11 @@
 //! Calls of one stream that wait to be sent or answered.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 use tonic::Status;
@@ -274,7 +275,7 @@ impl<E: Exchange> PendingCalls<E> {
     }
 
     fn lock(&self) -> MutexGuard<'_, PendingState<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,12 +1,13 @@
 //! The server side of a stream: concurrent calls, with backpressure above a limit (R14).
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{BoxStream, FuturesUnordered, Stream, StreamExt as _};
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use tonic::{Request, Status};
 use unanimo_trace::TraceContext;
 
@@ -187,7 +188,7 @@ impl<E: Exchange> AnswerQueueState<E> {
 
 impl<E: Exchange> AnswerQueue<E> {
     fn lock(&self) -> MutexGuard<'_, AnswerQueueState<E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -7,11 +7,12 @@
 //! other peers share the slots that are not reserved for nodes, and one address gets at most three quarters
 //! of them.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use unanimo_trace::LogLimiter;
 
 use super::LOG_INTERVAL;
@@ -127,7 +128,7 @@ impl ConnectionSlots {
     }
 
     fn taken(&self) -> MutexGuard<'_, SlotUsage> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 }
 

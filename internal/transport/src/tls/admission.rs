@@ -2,11 +2,12 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Context;
 use std::time::{Duration, SystemTime};
 
 use futures::task::AtomicWaker;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::pki_types::CertificateDer;
 
 use super::config::TlsConfig;
@@ -121,6 +122,6 @@ impl Admissions {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(Weak<Admission>, SystemTime)>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }

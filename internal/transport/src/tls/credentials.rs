@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 use std::{fmt, thread};
 
+use parking_lot::RwLock;
 use rustls::pki_types::CertificateDer;
 use unanimo_core::ClusterId;
 use unanimo_core::access::{Principal, SerialNumber};
@@ -219,7 +220,7 @@ impl fmt::Debug for Credentials {
 
 impl CredentialsState {
     fn current(&self) -> Arc<TlsConfig> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     /// Warns before and after the expiry, which operators otherwise notice only when new connections fail.
@@ -259,7 +260,7 @@ impl CredentialsState {
             return Some(Successor { config, problem });
         }
         let config = Arc::new(config);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&config);
+        *self.current.write() = Arc::clone(&config);
         let closed = self.admissions.recheck(&config);
         self.reloads.fetch_add(1, Ordering::Release);
         tracing::info!(folder = %self.folder.display(), principal = %config.principal, closed, "certificates reloaded");

@@ -1,9 +1,9 @@
 //! Limits downgrades to plain text while a cluster migrates to TLS.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::access::Server;
 
@@ -34,7 +34,7 @@ impl TlsServers {
     }
 
     fn lock_and_purge(&self) -> MutexGuard<'_, HashMap<(String, Server), Instant>> {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.retain(|_, at| at.elapsed() < ENTRY_TTL);
         seen
     }

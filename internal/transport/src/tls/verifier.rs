@@ -1,8 +1,9 @@
 //! Verifies the certificates of peers, against the trusted authorities and the cluster's revocation list.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{
@@ -192,23 +193,20 @@ pub(super) struct RevocationList {
 
 impl RevocationList {
     pub(super) fn contains(&self, certificate: &Certificate) -> bool {
-        let serials = self.serials.read().unwrap_or_else(PoisonError::into_inner);
+        let serials = self.serials.read();
         serials.contains(certificate.serial())
     }
 
     pub(super) fn get(&self) -> BTreeSet<SerialNumber> {
-        self.serials
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.serials.read().clone()
     }
 
     /// Returns whether the list has changed.
     pub(super) fn replace(&self, serials: BTreeSet<SerialNumber>) -> bool {
-        if *self.serials.read().unwrap_or_else(PoisonError::into_inner) == serials {
+        if *self.serials.read() == serials {
             return false;
         }
-        *self.serials.write().unwrap_or_else(PoisonError::into_inner) = serials;
+        *self.serials.write() = serials;
         true
     }
 }

@@ -2,8 +2,9 @@
 //! from them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prost::Message as _;
 use unanimo_core::{Members, ParticipantId};
 use unanimo_proto::{decode_members, v1};
@@ -79,11 +80,7 @@ impl SharedCalls {
     /// Swaps the recorded calls with `call_log`. A fault calls this twice: to borrow the calls and to return
     /// them.
     pub(super) fn swap(&self, call_log: &mut RecordedCalls) {
-        // Ignores lock poisoning: each swap is atomic, so a panic elsewhere leaves a consistent state.
-        std::mem::swap(
-            &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner),
-            call_log,
-        );
+        std::mem::swap(&mut *self.0.lock(), call_log);
     }
 }
 

@@ -117,7 +117,7 @@ impl BareMark {
                 self.id
             );
             if let Err(error) = session.run(&insert).await {
-                let error = unanimo_core::error_chain(&*error);
+                let error = unanimo_values::error_chain(&*error);
                 assert!(error.to_lowercase().contains("duplicate"), "{error}");
                 return false;
             }

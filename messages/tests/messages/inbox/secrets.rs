@@ -4,7 +4,6 @@ use std::fs;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 
-use unanimo_core::error_chain;
 use unanimo_harness::wait_until;
 use unanimo_messages::{
     BoxError, Connection as _, Consumer, Database as _, Dialect, Event, Inbox, MariaDbConnector, Message,
@@ -13,6 +12,7 @@ use unanimo_messages::{
 use unanimo_service_database::servers::postgres_folder;
 use unanimo_service_database::session::Service;
 use unanimo_service_database::world::World;
+use unanimo_values::error_chain;
 
 use super::broker::Broker;
 use super::consumers::quick;

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use unanimo_core::error_chain;
 use unanimo_harness::{Log, MariaDbServer, wait_until};
 use unanimo_messages::saga::{Progress, Saga, Status, Step, create_saga_tables};
 use unanimo_messages::{
@@ -13,6 +12,7 @@ use unanimo_messages::{
 use unanimo_service_database::servers::folder;
 use unanimo_service_database::session::{Service, Session};
 use unanimo_service_database::world::{World, message};
+use unanimo_values::error_chain;
 
 use super::broker::Broker;
 use super::consumers::quick;

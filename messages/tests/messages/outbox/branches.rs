@@ -1,11 +1,11 @@
 //! Messages in the branches of distributed transactions.
 
-use unanimo_core::{Timestamp, TransactionId};
 use unanimo_mariadb::{MariaDb, MariaDbOptions};
 use unanimo_messages::Outbox;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceManager};
 use unanimo_postgres::{Postgres, PostgresOptions};
 use unanimo_service_database::servers::{TIMEOUT, connect_with_retry};
+use unanimo_values::{Timestamp, TransactionId};
 
 use super::broker::RefusingBroker;
 use super::support::{TestOutbox, event};

@@ -5,9 +5,9 @@
 
 use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::FutureExt as _;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::ReservationStore;
 use super::queue::{BatchQueue, Role, Waiter};
@@ -37,7 +37,7 @@ pub(super) struct Decisions {
 
 impl Decisions {
     fn suspects(&self) -> MutexGuard<'_, HashSet<TransactionId>> {
-        self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.suspects.lock()
     }
 }
 

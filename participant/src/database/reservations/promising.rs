@@ -6,9 +6,10 @@
 //! the batch is rolled back, and the participant runs the others again, alone.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use unanimo_core::{Reason, RequestHash};
@@ -83,7 +84,7 @@ struct OpenBatch {
 
 impl OpenBatches {
     fn seats(&self) -> MutexGuard<'_, HashMap<TransactionId, Seat>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

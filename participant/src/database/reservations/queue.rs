@@ -5,9 +5,10 @@
 //! next one, so a participant that stops drops its batches with its calls.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
@@ -113,7 +114,7 @@ impl<T, R> BatchQueue<T, R> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<T, R>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -131,13 +132,13 @@ mod tests {
             sleep(Duration::from_millis(*ms)).await;
             if let Role::Leader(batch, _turn, _) = queue.join((), bytes).await {
                 let started = (begun.elapsed().as_millis(), batch.len());
-                found.lock().unwrap().push(started);
+                found.lock().push(started);
                 sleep(Duration::from_millis(batch_ms)).await;
                 batch.into_iter().for_each(|waiter| _ = waiter.reply.send(()));
             }
         };
         join_all(arrivals.iter().map(call)).await;
-        found.into_inner().unwrap()
+        found.into_inner()
     }
 
     #[tokio::test(start_paused = true)]

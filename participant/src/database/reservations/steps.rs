@@ -141,7 +141,7 @@ pub async fn reserve<T: Steps>(
     let transaction = batch[0].transaction;
     for hold in holds {
         let found = steps.lock_hold(hold).await?;
-        let vote = hold.vote(found.map(|found| found.state), transaction);
+        let vote = Hold::vote(hold, found.map(|found| found.state), transaction);
         if !vote.is_yes() {
             return Ok(vec![vote]);
         }
@@ -213,7 +213,7 @@ pub async fn take_hold<T: Steps>(steps: &mut T, hold: &NewHold<'_>) -> Result<Vo
     let (claim, id) = (steps.claim_hold(hold).await?, hold.id);
     let vote = match claim {
         Claim::New => {
-            let member = Member::new(id.placeholder_transaction(), hold.operation.to_vec());
+            let member = Member::new(Hold::placeholder_transaction(id), hold.operation.to_vec());
             steps.reserve(&[member]).await?.remove(0)
         }
         Claim::Renewed => Vote::Yes,
@@ -241,7 +241,7 @@ pub async fn release_hold<T: Steps>(
         None => Release::Absent(cause),
         Some(found) if !cause.may_end(found.state) => Release::Kept,
         Some(found) => {
-            let member = Member::new(hold.placeholder_transaction(), found.operation);
+            let member = Member::new(Hold::placeholder_transaction(hold), found.operation);
             end_hold(steps, hold, member, End::Cancel).await?;
             Release::Cancelled
         }

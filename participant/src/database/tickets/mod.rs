@@ -14,10 +14,11 @@
 mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::Vote;
 use unanimo_core::ticket::{Claim, ClaimReading, Ticket, TicketName, TicketRow};
 
@@ -180,7 +181,7 @@ impl<M: ResourceManager, S: TicketStore> Agent<M, S> {
     }
 
     fn unconfirmed(&self) -> MutexGuard<'_, BTreeMap<TransactionId, Unconfirmed>> {
-        self.unconfirmed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unconfirmed.lock()
     }
 
     /// Ends the claimed tickets of a transaction. Returns for each whether this call has certainly done it.

@@ -4,10 +4,11 @@
 //! Commit says nothing about further tickets, so the sweep also asks for the outcome of tickets that stay.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use unanimo_client::Client;
@@ -38,7 +39,7 @@ pub struct DecisionNotices(Arc<(Mutex<BTreeSet<TransactionId>>, Notify)>);
 
 impl DecisionNotices {
     pub(crate) fn add(&self, transaction: TransactionId) {
-        let mut decided = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut decided = self.0.0.lock();
         if decided.len() < MAX_NOTICES {
             decided.insert(transaction);
         }
@@ -47,7 +48,7 @@ impl DecisionNotices {
 
     async fn take(&self) -> BTreeSet<TransactionId> {
         let _ = timeout(INTERVAL, self.0.1.notified()).await;
-        std::mem::take(&mut self.0.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.0.lock())
     }
 }
 
@@ -226,7 +227,7 @@ impl<S: TicketStore> Sweep<S> {
     }
 
     fn with_tickets<T>(&self, change: impl FnOnce(&mut BTreeMap<Ticket, Sighting>) -> T) -> T {
-        change(&mut self.tickets.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.tickets.lock())
     }
 
     fn log(&self, result: Result<(), ResourceError>) {

@@ -1,8 +1,9 @@
 //! The journal that the processes of a participant share, and the progress of this process in it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::participant::Watermark;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, TransactionId};
@@ -136,6 +137,6 @@ impl SharedJournalClient {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 }

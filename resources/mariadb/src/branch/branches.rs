@@ -1,8 +1,9 @@
 //! The branches of the participant's current run, in memory.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_participant::TransactionId;
 
 use crate::connections::session::Session;
@@ -155,7 +156,7 @@ impl Branches {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, Branch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! or have reappeared.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use unanimo_participant::database::{abort_interrupted, count_lost, count_reappeared, sweep};
 use unanimo_participant::{ResourceError, TransactionId};
 
@@ -135,7 +136,7 @@ impl PromiseAges {
     /// Tracks exactly the listed promises, and returns the age of the oldest, or zero.
     fn update(&self, listed: &BTreeSet<TransactionId>) -> Duration {
         let now = Instant::now();
-        let mut first_listed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first_listed = self.0.lock();
         first_listed.retain(|transaction, _| listed.contains(transaction));
         for transaction in listed {
             first_listed.entry(*transaction).or_insert(now);

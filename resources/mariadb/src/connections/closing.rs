@@ -9,8 +9,9 @@
 //! locked, it puts the branch back on the list of XA ids, and retries the statement.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::session::Session;
 
@@ -56,6 +57,6 @@ impl ClosingConnections {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<u32>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

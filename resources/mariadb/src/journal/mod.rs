@@ -35,8 +35,7 @@ mod heartbeat;
 mod processes;
 pub(crate) mod tables;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::table::Witness;
 use unanimo_core::{Generation, Position};
 use unanimo_participant::ResourceError;
@@ -158,6 +157,6 @@ impl JournalView {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use mysql_async::Row;
 use unanimo_core::table::Witness;
-use unanimo_core::{HoldId, Vote};
+use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::HoldExpiry;
 use unanimo_participant::database::reservations::steps::{self, End};
 use unanimo_participant::database::reservations::{
@@ -102,9 +102,13 @@ impl<R: 'static> ReservationStore for Reservations<R> {
                 let _ = database.roll_back(session, ROLLBACK).await;
                 return Err(ResourceError::unavailable(error));
             }
-            Err(failure) => refuse_if_ended(database.names(), &[hold.id.placeholder_transaction()], failure)
-                .into_reason()?
-                .into(),
+            Err(failure) => refuse_if_ended(
+                database.names(),
+                &[Hold::placeholder_transaction(hold.id)],
+                failure,
+            )
+            .into_reason()?
+            .into(),
         };
         database.roll_back(session, ROLLBACK).await?;
         Ok(vote)

@@ -1,8 +1,8 @@
 //! The branches of the participant's current run, in memory.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_participant::TransactionId;
 use unanimo_sql::postgres::driver::Driver;
 
@@ -152,7 +152,7 @@ impl<D: Driver> Branches<D> {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<TransactionId, Branch<D>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,8 +5,9 @@
 //! database, and the cluster detects lost data by comparing the journal's position with the witness.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_participant::{ResourceError, TransactionId};
 use unanimo_sql::postgres::connection::column;
 use unanimo_sql::postgres::driver::Driver;
@@ -89,7 +90,7 @@ impl<D: Driver> FailoverCheck<D> {
     }
 
     fn commits(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
-        self.commits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.commits.lock()
     }
 
     /// Checks a connection before the service uses it, if it may lead to a different server. False if the

@@ -11,9 +11,9 @@ pub(crate) mod lookups;
 mod records;
 pub(crate) mod tables;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::Generation;
 use unanimo_participant::{Bytes, TransactionId};
 
@@ -76,6 +76,6 @@ impl JournalView {
     }
 
     fn state(&self) -> MutexGuard<'_, ProcessState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

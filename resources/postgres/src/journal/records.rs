@@ -4,9 +4,9 @@
 //! A batch lingers for the records of running branches. On a hot row these branches wait for the locks of the
 //! batch itself, so lingering backs off while batches stay small.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Row;
@@ -155,11 +155,11 @@ impl Records {
     }
 
     fn backoff(&self) -> MutexGuard<'_, BatchBackoff> {
-        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backoff.lock()
     }
 
     fn queue(&self) -> MutexGuard<'_, Vec<QueuedRecord>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use tokio::time::timeout;
 use unanimo_core::table::Witness;
-use unanimo_core::{HoldId, Vote};
+use unanimo_core::{Hold, HoldId, Vote};
 use unanimo_participant::database::HoldExpiry;
 use unanimo_participant::database::reservations::steps::{self, End};
 use unanimo_participant::database::reservations::{
@@ -122,7 +122,7 @@ impl<R, D: Driver> Reservations<R, D> {
         let mut session = self
             .database
             .sessions()
-            .begin_hold(hold.placeholder_transaction())
+            .begin_hold(Hold::placeholder_transaction(hold))
             .await?;
         prepare(&mut session, &[&FINISH]).await?;
         Ok(session)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
 use tokio::runtime::Handle;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 use super::mysql_async::encode;
 use crate::database::{Column, Connection, Database, EarlyEnd, Row, Step, split_script};

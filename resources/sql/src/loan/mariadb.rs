@@ -5,8 +5,10 @@
 //! connection whose driver cannot do that is closed.
 
 use std::collections::HashSet;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use super::Isolation;
 use crate::database::{Connection, Step};
@@ -110,7 +112,7 @@ fn settings(timeout: Duration) -> String {
 /// good.
 fn intern(statement: String) -> &'static str {
     static STATEMENTS: LazyLock<Mutex<HashSet<&'static str>>> = LazyLock::new(Mutex::default);
-    let mut statements = STATEMENTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut statements = STATEMENTS.lock();
     statements.get(statement.as_str()).copied().unwrap_or_else(|| {
         let statement: &'static str = statement.leak();
         statements.insert(statement);

@@ -27,7 +27,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 use crate::check::ServerCheck;
 use crate::database::{Connection, Database, Step};

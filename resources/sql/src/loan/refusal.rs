@@ -5,7 +5,7 @@
 
 use std::error::Error;
 
-use unanimo_core::{causes, error_chain};
+use unanimo_values::{causes, error_chain};
 
 /// Beginnings of the `SQLSTATE`s that blame the connection, the session, the schema, a concurrent transaction
 /// or the server. The others are about the data, or a trigger has chosen them.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mysql_async::{Opts, OptsBuilder, UrlError};
 use thiserror::Error;
-use unanimo_core::{URL_ESCAPES, error_chain, has_late_at_sign};
+use unanimo_values::{URL_ESCAPES, error_chain, has_late_at_sign};
 
 use super::server_error::ServerError;
 use super::target::{ConnectionError, Target};

@@ -3,7 +3,7 @@
 use crate::schema::TableError;
 use crate::wrong_setting::{WrongSetting, join_settings};
 use thiserror::Error;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 /// The server's version, settings or privileges are unsuitable for a participant, or the check itself has
 /// failed.

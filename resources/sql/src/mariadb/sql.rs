@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 
 use mysql_async::Conn;
 use tokio::sync::OwnedMutexGuard;
-use unanimo_core::TransactionId;
+use unanimo_values::TransactionId;
 
 use super::checked::CheckedConnection;
 

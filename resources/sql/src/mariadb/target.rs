@@ -12,8 +12,8 @@ use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use unanimo_core::{error_chain, normalize_pem, panic_text, trim_secret};
 use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certificate_error};
+use unanimo_values::{error_chain, normalize_pem, panic_text, trim_secret};
 
 use super::baseline::Baseline;
 use super::tls::{read_identity, with_system_roots};

@@ -8,8 +8,8 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use thiserror::Error;
-use unanimo_core::normalize_pem;
 use unanimo_dial::{ClientCertificate, ClientCertificateError};
+use unanimo_values::normalize_pem;
 
 use super::tls_files::TlsFiles;
 

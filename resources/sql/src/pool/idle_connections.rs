@@ -5,9 +5,10 @@
 //! is probed before it is reused.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -132,7 +133,7 @@ impl<C> IdleConnections<C> {
     }
 
     fn lock(&self) -> MutexGuard<'_, IdleStack<C>> {
-        self.stack.lock().unwrap_or_else(PoisonError::into_inner)
+        self.stack.lock()
     }
 }
 

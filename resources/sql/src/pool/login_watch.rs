@@ -5,7 +5,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 use super::idle_connections::IdleConnections;
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
-use unanimo_core::TransactionId;
+use unanimo_values::TransactionId;
 
 use idle_connections::IdleConnections;
 pub use idle_connections::pool_size;

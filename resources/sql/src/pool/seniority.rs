@@ -7,10 +7,11 @@
 //! can then go on, and frees a connection at each of its services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use unanimo_core::TransactionId;
+use unanimo_values::TransactionId;
 
 /// A smaller pool would lose too large a share of its connections to the reserve.
 const MIN_SIZE_WITH_RESERVE: usize = 4;
@@ -99,7 +100,7 @@ fn limit(size: usize, is_senior: bool) -> usize {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 #[cfg(test)]
@@ -108,7 +109,7 @@ mod tests {
 
     use tokio::task::{JoinSet, yield_now};
     use tokio::time::timeout;
-    use unanimo_core::Timestamp;
+    use unanimo_values::Timestamp;
 
     use super::*;
 

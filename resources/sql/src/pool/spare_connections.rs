@@ -4,7 +4,9 @@
 //! new connection would then wait until another client disconnects, and its promise would keep its locks or
 //! its reserved resources.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::idle_connections::IdleConnections;
 
@@ -25,13 +27,13 @@ impl SpareConnections {
                 idle.clear();
             }
         };
-        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.0.lock();
         pools.push(Box::new(close));
     }
 
     /// Closes the connections that are idle at this moment.
     pub(super) fn close(&self) {
-        for close in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for close in self.0.lock().iter() {
             close();
         }
     }

@@ -8,8 +8,8 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use thiserror::Error;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
-use unanimo_core::{URL_ESCAPES, UnfitSetting, error_chain};
 use unanimo_dial::{ClientCertificate, ClientCertificateError};
+use unanimo_values::{URL_ESCAPES, UnfitSetting, error_chain};
 
 use super::libpq_settings::{Environment, LibpqSettings, in_home};
 use crate::spelling::{MYSQL_FORM, POSTGRES_FORM, SpellingError};

@@ -5,8 +5,8 @@ use std::error::Error;
 
 use futures::future::BoxFuture;
 use tokio_postgres::Config;
-use unanimo_core::TransactionId;
 use unanimo_dial::ClientCertificate;
+use unanimo_values::TransactionId;
 
 use super::connection_string::{ConnectionString, Trust};
 use super::tls::TlsError;

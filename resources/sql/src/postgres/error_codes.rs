@@ -1,7 +1,7 @@
 //! Finds the `SQLSTATE` in the errors of drivers.
 
 use tokio_postgres::error::SqlState;
-use unanimo_core::causes;
+use unanimo_values::causes;
 
 use super::driver::{Cause, Driver};
 use crate::BoxError;
@@ -15,7 +15,7 @@ pub(super) fn log_loss(error: &tokio_postgres::Error) {
     let is_timeout = error
         .code()
         .is_some_and(|code| TRANSACTION_TIMEOUTS.contains(&code.code()));
-    let error = unanimo_core::error_chain(error);
+    let error = unanimo_values::error_chain(error);
     match is_timeout {
         true => tracing::warn!(
             %error,

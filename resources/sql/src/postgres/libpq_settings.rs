@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
-use unanimo_core::{UnfitSetting, check_setting};
+use unanimo_values::{UnfitSetting, check_setting};
 
 use super::connection_string::UrlError;
 use crate::spelling::{has_password, recognize};

@@ -3,7 +3,7 @@
 use crate::schema::TableError;
 use crate::wrong_setting::{WrongSetting, join_settings};
 use thiserror::Error;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 /// A startup check of the server has failed.
 #[derive(Debug, Error)]

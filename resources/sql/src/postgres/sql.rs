@@ -2,16 +2,16 @@
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::join;
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ClientConfig;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, Error, Row, SimpleQueryRow, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use unanimo_core::{Timestamp, TransactionId};
 use unanimo_dial::ClientCertificate;
+use unanimo_values::{Timestamp, TransactionId};
 
 use super::connection::{Connection, Rows, column};
 use super::connection_string::Trust;
@@ -189,7 +189,7 @@ impl Sql {
     }
 
     fn abort_cause(&self) -> MutexGuard<'_, Option<Box<DbError>>> {
-        self.abort_cause.lock().unwrap_or_else(PoisonError::into_inner)
+        self.abort_cause.lock()
     }
 }
 

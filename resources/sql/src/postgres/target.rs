@@ -9,8 +9,8 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, TargetSessionAttrs};
-use unanimo_core::{error_chain, trim_secret};
 use unanimo_dial::{HostAddresses, explain_certificate_error};
+use unanimo_values::{error_chain, trim_secret};
 
 use super::driver::{Cause, Driver};
 use super::hosts::{count_hosts, first_success, host_name, split_hosts};

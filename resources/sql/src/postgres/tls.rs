@@ -14,8 +14,8 @@ use rustls::server::VerifierBuilderError;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
-use unanimo_core::normalize_pem;
 use unanimo_dial::{ClientCertificate, ClientCertificateError, KeyPair, TrustCache};
+use unanimo_values::normalize_pem;
 
 use super::connection_string::{Roots, Trust};
 use super::server_certificate::Version1Key;

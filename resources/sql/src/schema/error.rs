@@ -1,7 +1,7 @@
 //! Why the library's tables cannot be used, each with its remedy.
 
 use thiserror::Error;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 use crate::sql::BoxError;
 

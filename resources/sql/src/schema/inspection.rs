@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use unanimo_core::error_chain;
+use unanimo_values::error_chain;
 
 use super::catalog::{Catalog, Table, is_denied, read_session, read_tables};
 use super::error::TableError;

@@ -2,10 +2,11 @@
 //! [`BankWithAudits`](reference_bank::bank_with_audits::BankWithAudits) as reservations. `mariadb.sql` has
 //! its tables.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use reference_bank::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, wait_for_cut};
 use reference_bank::holds::Refusal;
 use reference_bank::{AccountId, BankName, BankRequest, Cents, Operation};
@@ -131,7 +132,7 @@ impl MariaDbBank {
     }
 
     fn audits(&self) -> MutexGuard<'_, AuditLocks> {
-        self.audits.lock().unwrap_or_else(PoisonError::into_inner)
+        self.audits.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Records the votes of a bank whose journal is in its database, because that journal deletes old promises.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, RequestHash, Timestamp, TransactionId};
 use unanimo_harness::EventLog;
@@ -25,7 +26,7 @@ pub(super) struct ReceivedOperations(Mutex<BTreeSet<TransactionId>>);
 
 impl ReceivedOperations {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

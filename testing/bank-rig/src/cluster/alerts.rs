@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
-use unanimo_coordinator::VERSION_AND_COMMIT;
 use unanimo_harness::PrometheusServer;
+use unanimo_program::VERSION_AND_COMMIT;
 
 use crate::workload::progress::Progress;
 

@@ -5,8 +5,9 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use reference_bank::{AccountId, BankName, Cents, Operation, opening_balances};
 use thiserror::Error;
 use unanimo_core::TransactionId;
@@ -243,7 +244,7 @@ impl Database {
 
     async fn with_server(&self, act: fn(&mut Server) -> Result<(), BoxError>) -> Result<(), DatabaseError> {
         let server = Arc::clone(&self.server);
-        let acted = blocking(move || act(&mut server.lock().unwrap_or_else(PoisonError::into_inner)));
+        let acted = blocking(move || act(&mut server.lock()));
         let bank = self.bank;
         acted
             .await

@@ -1,10 +1,11 @@
 //! Submits many transfers at once, and audits beside them, and records their outcomes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use reference_bank::audit_locks::{SubmittedAudit, submit_audit};
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, submit_transfer};
 use tokio::task::JoinSet;
@@ -145,7 +146,7 @@ impl Initiator {
     async fn work(self: Arc<Self>) -> Vec<(SubmittedTransfer, Duration)> {
         let mut answers = Vec::new();
         while !self.stopped.load(Ordering::Relaxed) && !self.progress.now().stop_requested {
-            let next = self.rest.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let next = self.rest.lock().next();
             let Some(transfer) = next else { break };
             let started = Instant::now();
             let submitted = submit_transfer(&*self.application.client().await, transfer, self.timeout).await;

@@ -10,14 +10,15 @@ mod repeated_kills;
 mod tls_changes;
 
 use std::process::{Command, Output, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// A run keeps two processors busy. Beside several others, its nodes would miss their heartbeats.
 static SERIAL: Mutex<()> = Mutex::new(());
 
 thread_local! {
     /// The test's turn, from its first use of the program until its thread ends.
-    static TURN: MutexGuard<'static, ()> = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    static TURN: MutexGuard<'static, ()> = SERIAL.lock();
 }
 
 fn program() -> Command {

@@ -1,9 +1,10 @@
 //! Write-ahead log of a bank's changes: the [`Durability`] of the benchmark's banks on files.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use parking_lot::{Mutex, MutexGuard};
 use reference_bank::durability::{Durability, SyncCallback};
 use reference_bank::{AccountId, BankError, Books, Cents, Operation};
 use tokio::sync::Notify;
@@ -163,7 +164,7 @@ impl DurableRecords {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(SyncCallback, Result<(), JournalFailure>)>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 }
 

@@ -2,8 +2,8 @@
 //! which takes one round trip.
 
 use std::error::Error;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use reference_bank::Operation;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -58,13 +58,13 @@ impl<C: PlainConnection> PlainConnections<C> {
         let (id, change) = read_plain_change(&request.into_inner())?;
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await;
-        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = self.idle.lock().pop();
         let mut connection = match idle {
             Some(connection) => connection,
             None => C::connect(&self.url).await.map_err(failed)?,
         };
         let is_applied = connection.change(id, change).await.map_err(failed)?;
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.push(connection);
         match is_applied {
             true => Ok(Response::new(wire::ChangePlainlyReply {})),

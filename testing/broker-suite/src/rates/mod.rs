@@ -10,10 +10,11 @@ mod writers;
 use std::collections::HashMap;
 use std::fs;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 use tokio::time::sleep;
 use tokio_postgres::{Client, NoTls};
@@ -250,7 +251,7 @@ struct Confirmations {
 
 impl Confirmations {
     fn times(&self) -> MutexGuard<'_, HashMap<u64, Range<Instant>>> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        self.times.lock()
     }
 }
 

@@ -7,9 +7,10 @@
 //! run detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::participant::must_apply;
 use unanimo_core::{Output, Timestamp};
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
@@ -213,7 +214,7 @@ impl Bank {
     }
 
     fn lock(&self) -> MutexGuard<'_, BankState> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.lock()
     }
 
     async fn simulate_work(&self) {

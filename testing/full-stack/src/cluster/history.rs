@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use unanimo_core::{ParticipantId, TransactionId};
 
@@ -87,7 +88,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Value>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lines.lock()
     }
 }
 

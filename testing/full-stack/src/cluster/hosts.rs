@@ -2,8 +2,9 @@
 
 use std::error::Error;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use unanimo_coordinator::{Config, IdSource, Parts, run_with};
 use unanimo_core::{ClusterId, Limits};
 use unanimo_journal::Options as JournalOptions;
@@ -183,7 +184,7 @@ struct SeededIds(Mutex<SeededRng>);
 
 impl IdSource for SeededIds {
     fn random(&self) -> u128 {
-        let mut rng = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.0.lock();
         u128::from(rng.number()) << 64 | u128::from(rng.number())
     }
 }

@@ -2,8 +2,9 @@
 //! run with this ledger.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::{ParticipantId, TransactionId};
 
 use super::bank::Changes;
@@ -144,7 +145,7 @@ impl Ledger {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, RequestedTransaction>> {
-        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
+        self.requested.lock()
     }
 }
 

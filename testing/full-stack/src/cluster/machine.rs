@@ -1,10 +1,11 @@
 //! A machine with a coordinator node or a participant: its disks, its clock, and the state of its process.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_journal::{SimulatedDisk, UnsyncedLoss};
 use unanimo_participant::{Participant, TransactionId};
 use unanimo_table::MemoryTable;
@@ -231,6 +232,6 @@ impl Machine {
     }
 
     fn lock(&self) -> MutexGuard<'_, MachineRun> {
-        self.run.lock().unwrap_or_else(PoisonError::into_inner)
+        self.run.lock()
     }
 }

@@ -1,9 +1,10 @@
 //! The connections of one process to the [`Database`]: a bank, and the journal that it shares with the other
 //! processes.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use unanimo_core::table::{ClusterIdentity, Witness};
 use unanimo_core::{Generation, Reason, RequestHash};
 use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, SharedJournal, SharedState};
@@ -49,7 +50,7 @@ impl Session {
     }
 
     fn draw(&self, most: u64) -> u64 {
-        let mut rng = self.rng.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rng = self.rng.lock();
         rng.between(0, most)
     }
 

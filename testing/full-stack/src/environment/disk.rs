@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::TransactionId;
 use unanimo_journal::{Disk, DiskFile, SimulatedDisk};
 
@@ -104,7 +105,7 @@ impl WatchedDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Observations> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 }
 

@@ -1,8 +1,9 @@
 //! Injected storage failures, after which a process has to fail stop (R10).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use unanimo_table::{Batch, Entry, MemoryTable, Table, TableError};
 
 use crate::notes::Notes;
@@ -83,7 +84,7 @@ impl Failure {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Duration>> {
-        self.since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.since.lock()
     }
 }
 

@@ -7,8 +7,9 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
-use unanimo_coordinator::{Config, LOG_FILTER, LogFormat, LogOutput, log_to, until_terminated};
+use unanimo_coordinator::Config;
 use unanimo_core::error_chain;
+use unanimo_program::{LOG_FILTER, LogFormat, LogOutput, log_to, until_terminated};
 
 /// The exit code after Ctrl-C, SIGTERM or SIGHUP.
 const INTERRUPTED: u8 = 130;

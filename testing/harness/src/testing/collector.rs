@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "only tests call this, and a panic fails them")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
@@ -14,6 +14,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
@@ -40,7 +41,7 @@ impl Collector {
     /// The path from the root to each span of a trace. Each step has the service, the span name, and the
     /// participant if there is one: `shop:order > shop:Participant/Prepare(stock)`.
     pub fn span_paths(&self, trace: u128) -> BTreeSet<String> {
-        let spans = self.spans.lock().unwrap();
+        let spans = self.spans.lock();
         let of_trace = spans
             .iter()
             .filter(|(_, span)| span.trace_id == trace.to_be_bytes());
@@ -64,7 +65,7 @@ impl Collector {
 
     /// The ids of all received traces.
     pub fn traces(&self) -> BTreeSet<u128> {
-        let spans = self.spans.lock().unwrap();
+        let spans = self.spans.lock();
         let ids = spans
             .iter()
             .map(|(_, span)| <[u8; 16]>::try_from(span.trace_id.as_slice()));
@@ -86,7 +87,7 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let mut spans = self.spans.lock().unwrap();
+        let mut spans = self.spans.lock();
         for resource in request.into_inner().resource_spans {
             let attributes = resource
                 .resource

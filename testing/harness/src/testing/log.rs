@@ -1,9 +1,10 @@
 //! Captures the log, so that a test can check what an operator would read.
 
 use std::io;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use tracing::Dispatch;
 use tracing::dispatcher::{self, DefaultGuard};
 
@@ -87,7 +88,7 @@ struct Buffer(Arc<Mutex<Vec<u8>>>);
 
 impl Buffer {
     fn bytes(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn subscriber(&self) -> Dispatch {

@@ -2,9 +2,10 @@
 //! than a future for each call (decision 17). The notices of all attempts arrive here, too.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use unanimo_core::TransactionInput;
@@ -203,7 +204,7 @@ impl ReplySet {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReplySetState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,8 +3,9 @@
 //! waits for.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::sleep;
 use tonic::Status;
 use unanimo_core::{ParticipantId, TransactionInput};
@@ -195,6 +196,6 @@ impl TransactionFailures {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ParticipantId, FailedCalls>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

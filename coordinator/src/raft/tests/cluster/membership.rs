@@ -2,12 +2,13 @@
 
 use std::future::ready;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use openraft::storage::RaftLogStorage as _;
 use openraft::{BasicNode, ChangeMembers};
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use unanimo_core::table::Level;
 use unanimo_journal::{Disk, DiskFile, SimulatedDisk};
@@ -284,7 +285,7 @@ impl DiskFile for HookedFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let action = self.1.lock().unwrap().take();
+        let action = self.1.lock().take();
         if let Some(action) = action {
             action();
         }
@@ -338,7 +339,7 @@ async fn an_id_is_not_reused_if_the_log_is_purged_during_the_search() {
 
     // The first page stays readable, because the journal's writer is a task, and the search does not yield.
     let purge = move || log.purge(last.unwrap()).now_or_never().unwrap().unwrap();
-    *hook.lock().unwrap() = Some(Box::new(purge));
+    *hook.lock() = Some(Box::new(purge));
     let state = replica.member_state(NodeId(2), &learner.address).await;
     assert!(
         matches!(state, Err(MembershipError::UsedBefore { .. })),

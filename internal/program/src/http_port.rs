@@ -16,9 +16,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::task::AbortOnDropHandle;
 use unanimo_transport::{Acceptor, Connection};
 
-use crate::metrics::{VOTE_TIME, describe_process, update_process};
-use crate::process::serve_request;
-use crate::readiness::NotReady;
+use crate::process_metrics::{describe_process, update_process};
+use crate::serve_request;
+
+/// The histogram of each participant's vote latency, which has its own buckets.
+pub const VOTE_TIME: &str = "unanimo_coordinator_participant_vote_seconds";
 
 /// Bucket bounds in seconds, from one quorum write on a fast disk to the longest voting phase.
 const BUCKETS: [f64; 15] = [
@@ -43,8 +45,8 @@ pub struct ExportError {
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 
-/// Whether the process can serve calls.
-type ReadinessCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
+/// Whether the process can serve calls, and why not.
+type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 /// Installs the metrics recorder (possible only once per process), and serves the metrics until the handle is
 /// dropped. This function is for a process that runs no node, so the readiness probe always succeeds.
@@ -53,11 +55,11 @@ type ReadinessCheck = Arc<dyn Fn() -> Result<(), NotReady> + Send + Sync>;
 ///
 /// [`ExportError`], for example if the port is in use.
 pub async fn export_metrics(address: SocketAddr) -> Result<AbortOnDropHandle<()>, ExportError> {
-    export(address, Arc::new(|| Ok(()))).await
+    export_with_readiness(address, Arc::new(|| Ok(()))).await
 }
 
 /// Like [`export_metrics`], with the readiness of a node.
-pub(super) async fn export(
+pub async fn export_with_readiness(
     address: SocketAddr,
     readiness: ReadinessCheck,
 ) -> Result<AbortOnDropHandle<()>, ExportError> {

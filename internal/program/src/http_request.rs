@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Serves one HTTP request. Collectors, probes and pages call every few seconds, which does not justify a
 /// persistent connection.
-pub(crate) async fn serve_request<F>(connection: Connection, respond: impl Fn(Request<Incoming>) -> F)
+pub async fn serve_request<F>(connection: Connection, respond: impl Fn(Request<Incoming>) -> F)
 where
     F: Future<Output = Response<Full<Bytes>>>,
 {

@@ -16,7 +16,8 @@ const OPEN_FILES: &str = "process_open_fds";
 const MAX_OPEN_FILES: &str = "process_max_fds";
 const STARTED: &str = "process_start_time_seconds";
 
-pub(super) const ALL: [(&str, Unit, &str); 6] = [
+/// The name, unit and meaning of each metric.
+pub const PROCESS_METRICS: [(&str, Unit, &str); 6] = [
     (CPU, Unit::Seconds, "User and system CPU time of the process."),
     (MEMORY, Unit::Bytes, "Resident memory of the process."),
     (THREADS, Unit::Count, "Threads of the process."),
@@ -35,7 +36,7 @@ pub(super) const ALL: [(&str, Unit, &str); 6] = [
 
 /// Called when the exporter starts; that time stands for the start of the process.
 pub(crate) fn describe_process() {
-    for (name, unit, meaning) in ALL {
+    for (name, unit, meaning) in PROCESS_METRICS {
         metrics::describe_gauge!(name, unit, meaning);
     }
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::mutants::{self, Mutant};
-
 /// Exponential backoff without jitter: the delay doubles from `first` up to `longest`.
 #[derive(Clone, Debug, Default)]
 pub struct Backoff {
@@ -16,11 +14,6 @@ impl Backoff {
     /// A backoff that begins with `first`.
     pub fn new(first: Duration, longest: Duration) -> Self {
         let first = first.min(longest);
-        let longest = if mutants::is_on(Mutant::M27) {
-            Duration::MAX
-        } else {
-            longest
-        };
         Self {
             first,
             longest,

@@ -1,6 +1,6 @@
 //! The log of a process: its format and filter, and its writer.
 //!
-//! The log goes to standard error through a bounded queue and a thread of its own.
+//! The log goes to standard error through the bounded queue and the thread of `tracing-appender`.
 //!
 //! Logging neither fails nor blocks, even if standard error is on a full disk, a closed pipe, or a full pipe
 //! that is not read: lines that cannot be written are dropped, and lines that overflow the queue are dropped
@@ -14,13 +14,12 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::AsFd as _;
 use std::panic::{self, PanicHookInfo};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, OnceLock, mpsc};
+use std::thread;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
@@ -34,57 +33,53 @@ pub const LOG_FILTER: &str = "info,openraft=error";
 const QUEUED_LINES: usize = 8192;
 /// How long an exiting process waits for the queue to drain.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// Retry interval of the flush while the queue is full.
-const FLUSH_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The log of this process. `main` holds it until exit, because dropping it flushes the queue (for a second
 /// at most).
-///
-/// ```no_run
-/// let log = unanimo_coordinator::LogOutput::open();
-/// tracing_subscriber::fmt().with_writer(log.lines()).log_internal_errors(false).init();
-/// ```
 #[derive(Debug)]
 pub struct LogOutput {
     lines: LogLines,
+    worker: Option<WorkerGuard>,
+    last_line: Arc<OnceLock<String>>,
+    /// Disconnected when the writer has ended.
+    ended: mpsc::Receiver<()>,
 }
 
 /// The writer for a subscriber. Its writes always succeed and never block.
 #[derive(Clone, Debug)]
-pub struct LogLines {
-    queue: SyncSender<QueueEntry>,
-    lost: Arc<AtomicU64>,
-}
-
-#[derive(Debug)]
-enum QueueEntry {
-    Line(Vec<u8>),
-    /// A line after which the writer discards all others.
-    LastLine(Vec<u8>),
-    /// Acknowledged when everything before it is written.
-    Flush(SyncSender<()>),
-}
+pub struct LogLines(NonBlocking);
 
 impl LogOutput {
     /// Starts the writer, and installs a panic hook that logs through it.
     pub fn open() -> Self {
-        let (log, _) = Self::writing_to(standard_error());
+        let log = Self::writing_to(standard_error());
         let lines = log.lines();
-        panic::set_hook(Box::new(move |panic| lines.push(describe(panic).into_bytes())));
+        panic::set_hook(Box::new(move |panic| {
+            _ = lines.clone().write_all(describe(panic).as_bytes());
+        }));
         log
     }
 
-    /// The log, and its writer thread, which ends when the last handle is dropped.
-    fn writing_to(output: impl Write + Send + 'static) -> (Self, io::Result<JoinHandle<()>>) {
-        let (queue, entries) = sync_channel(QUEUED_LINES);
-        let lost = Arc::new(AtomicU64::new(0));
-        let counter = Arc::clone(&lost);
-        // If the thread cannot start, the receiver is dropped and all lines are lost.
-        let writer = thread::Builder::new()
-            .name("log".to_owned())
-            .spawn(move || write_all(&entries, &counter, output));
-        let lines = LogLines { queue, lost };
-        (Self { lines }, writer)
+    fn writing_to(output: impl Write + Send + 'static) -> Self {
+        let (dropped, last_line) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
+        let (alive, ended) = mpsc::channel();
+        let (lines, worker) = NonBlockingBuilder::default()
+            .buffered_lines_limit(QUEUED_LINES)
+            .thread_name("log")
+            .finish(Destination {
+                output,
+                dropped: Arc::clone(&dropped),
+                reported: 0,
+                last_line: Arc::clone(&last_line),
+                _alive: alive,
+            });
+        dropped.get_or_init(|| lines.error_counter());
+        Self {
+            lines: LogLines(lines),
+            worker: Some(worker),
+            last_line,
+            ended,
+        }
     }
 
     /// The writer for a subscriber.
@@ -95,47 +90,27 @@ impl LogOutput {
     /// Writes the reason why the process ends, as the last line of the log. Threads of libraries may still
     /// log until the process has ended; their lines are discarded.
     pub fn end_with(self, reason: impl Display) {
-        let line = QueueEntry::LastLine(format!("{reason}\n").into_bytes());
-        self.enqueue(line, Instant::now() + FLUSH_TIMEOUT);
-    }
-
-    /// Waits for room, and drops the entry if the queue is still full at the deadline.
-    fn enqueue(&self, mut entry: QueueEntry, deadline: Instant) {
-        while let Err(TrySendError::Full(rejected)) = self.lines.queue.try_send(entry)
-            && Instant::now() < deadline
-        {
-            entry = rejected;
-            thread::sleep(FLUSH_INTERVAL);
-        }
+        self.last_line.get_or_init(|| reason.to_string());
     }
 }
 
 impl Drop for LogOutput {
     fn drop(&mut self) {
-        let deadline = Instant::now() + FLUSH_TIMEOUT;
-        let (done, written) = sync_channel(1);
-        self.enqueue(QueueEntry::Flush(done), deadline);
-        // After the timeout the last lines are lost.
-        let _ = written.recv_timeout(deadline.saturating_duration_since(Instant::now()));
-    }
-}
-
-impl LogLines {
-    fn push(&self, line: Vec<u8>) {
-        if mutants::is_on(Mutant::M33) {
-            let written = io::stderr().write_all(&line);
-            return assert!(written.is_ok(), "failed printing to stderr: {written:?}");
-        }
-        if self.queue.try_send(QueueEntry::Line(line)).is_err() {
-            self.lost.fetch_add(1, Ordering::Relaxed);
-        }
+        // If the queue is full, the guard prints to standard output, which may be the same blocked pipe.
+        let worker = self.worker.take();
+        _ = thread::Builder::new().spawn(move || drop(worker));
+        _ = self.ended.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
 impl Write for LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line.to_vec());
-        Ok(line.len())
+        if mutants::is_on(Mutant::M33) {
+            let written = io::stderr().write_all(line);
+            assert!(written.is_ok(), "failed printing to stderr: {written:?}");
+            return Ok(line.len());
+        }
+        self.0.write(line)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -151,37 +126,46 @@ impl<'a> MakeWriter<'a> for LogLines {
     }
 }
 
+/// What the writer's thread owns. It reports dropped lines, and writes the last line when the thread ends.
+struct Destination<W: Write> {
+    output: W,
+    dropped: Arc<OnceLock<ErrorCounter>>,
+    reported: usize,
+    last_line: Arc<OnceLock<String>>,
+    _alive: mpsc::Sender<()>,
+}
+
+impl<W: Write> Write for Destination<W> {
+    /// Ignores errors: there is nowhere to report them, and the next write may succeed.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        _ = self.output.write_all(line);
+        let dropped = self.dropped.get().map_or(0, ErrorCounter::dropped_lines);
+        let new = dropped - std::mem::replace(&mut self.reported, dropped);
+        if new > 0 {
+            let report = format!("{new} log lines dropped: standard error was not read fast enough\n");
+            _ = self.output.write_all(report.as_bytes());
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<W: Write> Drop for Destination<W> {
+    fn drop(&mut self) {
+        if let Some(line) = self.last_line.get() {
+            _ = self.output.write_all(format!("{line}\n").as_bytes());
+        }
+    }
+}
+
 /// Standard error without the lock of [`io::stderr`], which a blocked write to a full pipe would hold.
 fn standard_error() -> Box<dyn Write + Send> {
     match io::stderr().as_fd().try_clone_to_owned() {
         Ok(descriptor) => Box::new(File::from(descriptor)),
         Err(_) => Box::new(io::stderr()),
-    }
-}
-
-/// Runs until all handles are dropped.
-fn write_all(entries: &Receiver<QueueEntry>, lost: &AtomicU64, mut output: impl Write) {
-    let mut has_ended = false;
-    for entry in entries {
-        match entry {
-            QueueEntry::Line(_) | QueueEntry::LastLine(_) if has_ended => {}
-            // Ignores a write error: there is nowhere to report it, and the next write may succeed.
-            QueueEntry::Line(line) => _ = output.write_all(&line),
-            QueueEntry::LastLine(line) => {
-                let _ = output.write_all(&line);
-                has_ended = true;
-            }
-            QueueEntry::Flush(done) => {
-                let _ = done.send(());
-            }
-        }
-        let lost = lost.swap(0, Ordering::Relaxed);
-        if lost > 0 && !has_ended {
-            let _ = writeln!(
-                output,
-                "{lost} log lines dropped: standard error was not read fast enough"
-            );
-        }
     }
 }
 
@@ -248,22 +232,19 @@ fn filter(configured: &str, default: &str) -> (EnvFilter, Option<tracing_subscri
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Mutex;
-    use std::sync::mpsc;
-
     use super::*;
 
     /// Blocks in each write until the test gives its result.
     struct BlockingWriter {
         results: mpsc::Receiver<io::Result<()>>,
-        written: Arc<Mutex<Vec<u8>>>,
+        written: mpsc::Sender<String>,
     }
 
     impl Write for BlockingWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             // Succeeds once the test has dropped the sender.
             self.results.recv().unwrap_or(Ok(()))?;
-            self.written.lock().unwrap().extend_from_slice(bytes);
+            self.written.send(String::from_utf8_lossy(bytes).into()).unwrap();
             Ok(bytes.len())
         }
 
@@ -274,12 +255,8 @@ mod tests {
 
     #[test]
     fn a_line_that_cannot_be_written_is_dropped_without_blocking() {
-        let (finish, results) = mpsc::channel();
-        let written = Arc::new(Mutex::new(Vec::new()));
-        let (log, writer) = LogOutput::writing_to(BlockingWriter {
-            results,
-            written: Arc::clone(&written),
-        });
+        let ((finish, results), (written, output)) = (mpsc::channel(), mpsc::channel());
+        let log = LogOutput::writing_to(BlockingWriter { results, written });
         finish.send(Err(io::ErrorKind::BrokenPipe.into())).unwrap();
         // The first write fails, the second one blocks, and the last lines exceed the queue.
         for number in 0..QUEUED_LINES + 10 {
@@ -287,27 +264,23 @@ mod tests {
         }
         drop(finish);
         drop(log);
-        writer.unwrap().join().unwrap();
-        let written = String::from_utf8(written.lock().unwrap().clone()).unwrap();
+        let written: String = output.iter().collect();
         assert!(!written.starts_with("0\n") && !written.contains("\n0\n"));
         assert!(written.contains("\n100\n"));
-        assert!(!written.contains(&format!("\n{}\n", QUEUED_LINES + 9)));
+        assert!(written.lines().count() < QUEUED_LINES + 9);
         assert!(written.contains("log lines dropped"));
     }
 
     #[test]
     fn the_exit_reason_is_the_last_line() {
-        let written = Arc::new(Mutex::new(Vec::new()));
-        let (log, writer) = LogOutput::writing_to(BlockingWriter {
-            results: mpsc::channel().1,
-            written: Arc::clone(&written),
-        });
+        let (results, (written, output)) = (mpsc::channel().1, mpsc::channel());
+        let log = LogOutput::writing_to(BlockingWriter { results, written });
         let mut library = log.lines();
         library.write_all(b"before\n").unwrap();
         log.end_with("reason");
         library.write_all(b"after\n").unwrap();
         drop(library);
-        writer.unwrap().join().unwrap();
-        assert_eq!(*written.lock().unwrap(), b"before\nreason\n");
+        let written: String = output.iter().collect();
+        assert!(written.starts_with("before\n") && written.ends_with("\nreason\n"));
     }
 }

@@ -209,7 +209,7 @@ name!(
     "operator"
 );
 name!(
-    /// The name of a hold, such as `cart-17`, unique at its participant. See [`Hold`](crate::Hold).
+    /// The name of a hold, such as `cart-17`, unique at its participant.
     HoldId,
     "hold"
 );

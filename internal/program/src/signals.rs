@@ -43,7 +43,7 @@ pub struct ReloadSignal(Arc<AtomicBool>);
 
 impl ReloadSignal {
     /// Whether the signal has arrived since the last call.
-    pub(crate) fn take(&self) -> bool {
+    pub fn take(&self) -> bool {
         self.0.swap(false, Ordering::SeqCst)
     }
 }
