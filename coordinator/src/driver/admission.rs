@@ -6,9 +6,10 @@
 //! with its place still in the queue, and asks nobody. It commits if the member returns in time, and otherwise
 //! gets a definite abort that names the member.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,7 +19,7 @@ use unanimo_core::{Members, ParticipantId, Vote};
 
 use super::DriverError;
 use super::participant_calls::call_backoff;
-use super::state::DriverState;
+use super::tasks::DriverTasks;
 
 /// The longest wait for room, unless a twentieth of the voting timeout is less.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -30,18 +31,25 @@ const LONGEST_PROBE: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub(super) struct CurrentGate(Mutex<Option<Arc<Gate>>>);
 
+/// Calls a participant with a timeout. Yields whether it has work that waits for locks, or None if it does
+/// not answer.
+pub(super) type Probe =
+    Box<dyn Fn(ParticipantId, Duration) -> BoxFuture<'static, Option<bool>> + Send + Sync>;
+
 struct Gate {
     admission: Mutex<Admission<oneshot::Sender<Pass>>>,
     origin: Instant,
-    driver: Weak<DriverState>,
+    probe: Probe,
+    tasks: DriverTasks,
 }
 
 impl CurrentGate {
-    pub(super) fn open(&self, driver: &Arc<DriverState>) {
+    pub(super) fn open(&self, probe: Probe, tasks: DriverTasks) {
         *self.lock() = Some(Arc::new(Gate {
             admission: Mutex::default(),
             origin: Instant::now(),
-            driver: Arc::downgrade(driver),
+            probe,
+            tasks,
         }));
     }
 
@@ -108,10 +116,8 @@ impl Gate {
                 // Sent under the lock, so that a place has either its number in the queue or its pass.
                 AdmissionEffect::Admit(waiter, pass) => drop(waiter.send(pass)),
                 AdmissionEffect::Probe(participant) => {
-                    if let Some(driver) = self.driver.upgrade() {
-                        let probing = Arc::clone(self).probe(Arc::clone(&driver), participant);
-                        driver.tasks.spawn(driver.tasks.until_cancelled(probing));
-                    }
+                    let probing = Arc::clone(self).probe(participant);
+                    self.tasks.spawn(self.tasks.until_cancelled(probing));
                 }
             }
         }
@@ -119,14 +125,10 @@ impl Gate {
     }
 
     /// Probes a participant until it answers, or no transaction waits for it.
-    async fn probe(self: Arc<Self>, driver: Arc<DriverState>, participant: ParticipantId) {
+    async fn probe(self: Arc<Self>, participant: ParticipantId) {
         let (mut backoff, mut timeouts) = (call_backoff(), Backoff::new(FIRST_PROBE, LONGEST_PROBE));
         loop {
-            if let Some(waits_for_locks) = driver
-                .participants
-                .probe_for_work(&participant, timeouts.next_delay())
-                .await
-            {
+            if let Some(waits_for_locks) = (self.probe)(participant.clone(), timeouts.next_delay()).await {
                 return self
                     .change(|admission, now| admission.note_answer(&participant, waits_for_locks, now));
             }

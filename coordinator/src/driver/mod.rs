@@ -55,6 +55,7 @@ mod retention;
 mod state;
 mod successions;
 mod takeover;
+mod tasks;
 mod transaction;
 mod transaction_usage;
 

@@ -45,7 +45,7 @@ pub(super) async fn run_leader_loop(weak: Weak<DriverState>, quorum_timeout: Dur
         shared.initialize_settings(term).await;
         tracing::info!(term, "leading");
         shared.participants.take_over();
-        shared.gate.open(&shared);
+        shared.open_gate();
         shared.leader.become_ready(term);
         drop(shared);
         // Cancel safe: retention may stop at any point.

@@ -19,7 +19,7 @@ use unanimo_journal::{DiskExecutor, RunningWriter};
 use unanimo_proto::storage::encode_commands;
 
 use super::adapter::runtime::run_blocking;
-use super::adapter::type_config::{Commands, Metrics, Raft, TypeConfig};
+use super::adapter::type_config::{Commands, Metrics, TypeConfig};
 use super::error::{ProposeError, StartError};
 use super::failure::{Cause, NodeFailure};
 use super::log::purge;
@@ -29,6 +29,7 @@ use super::network::rejoin_guard::RejoinGuard;
 use super::network::service::RaftService;
 use super::network::snapshot_intake::SnapshotIntake;
 use super::snapshot::schedule::{self, DiskReserve};
+use super::state_machine::Raft;
 use super::status::{self, LagMeter};
 use super::storage::Storage;
 use super::table::layout::{RECORD_BYTES, REGISTRATION_BYTES, SMALL_BYTES, record_bytes, registration_bytes};

@@ -45,6 +45,9 @@ use super::table::layout::{
 use super::table::read_view::{BeforeImages, ReadView};
 use crate::audit_log;
 
+/// The handle of openraft's node, which runs this state machine.
+pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
 /// Maximum number of entries in one batch. Bounds how long the proposer of the first entry waits.
 const ENTRIES_PER_BATCH: usize = 256;
 

@@ -10,7 +10,6 @@ use unanimo_journal::{DiskExecutor, Writer};
 use unanimo_table::Table;
 
 use super::adapter::runtime::{run_blocking, spawn_for};
-use super::adapter::type_config::Raft;
 use super::entry_size::MAX_APPEND_BYTES;
 use super::error::StartError;
 use super::failure::NodeFailure;
@@ -19,7 +18,7 @@ use super::log::store::LogStore;
 use super::log::sync_counter::CountingDisk;
 use super::network::outbound::Network;
 use super::snapshot::store::SnapshotStore;
-use super::state_machine::StateMachine;
+use super::state_machine::{Raft, StateMachine};
 use super::table::applied_state::AppliedState;
 use super::table::caches::OperatorLists;
 use super::table::layout::ReadTableError;

@@ -12,49 +12,15 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
-use parking_lot::RwLock;
 use tokio::time::sleep;
 use tonic::transport::Channel;
 
-use crate::driver::DriverError;
 use crate::driver::state::DriverState;
 use crate::process::DiskSpace;
 use crate::raft::NodeId;
 
 /// Short, because the reserve has to hold whatever is admitted meanwhile.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// A voter whose disk was low at this node's last poll.
-#[derive(Default)]
-pub(in crate::driver) struct LowDisk(RwLock<Option<(NodeId, DiskSpace)>>);
-
-impl LowDisk {
-    /// Refuses a new transaction while a disk is low.
-    pub(in crate::driver) fn check(&self) -> Result<(), DriverError> {
-        let low = *self.0.read();
-        low.map_or(Ok(()), |(node, space)| {
-            Err(DriverError::DiskLow {
-                node,
-                available: space.available,
-                reserve: space.reserve,
-            })
-        })
-    }
-
-    fn set(&self, low: Option<(NodeId, DiskSpace)>) {
-        let before = std::mem::replace(&mut *self.0.write(), low);
-        match (before, low) {
-            (None, Some((node, space))) => tracing::warn!(
-                %node,
-                available_bytes = space.available,
-                reserve_bytes = space.reserve,
-                "disk low; refusing new transactions until old ones expire. Enlarge the disk, or run `unanimo set-retention`"
-            ),
-            (Some(_), None) => tracing::info!("no disk is low; accepting new transactions"),
-            (None, None) | (Some(_), Some(_)) => {}
-        }
-    }
-}
 
 /// Polls the disks of the voters until the driver is dropped.
 pub(in crate::driver) async fn watch(weak: Weak<DriverState>) {

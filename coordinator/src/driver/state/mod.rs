@@ -7,6 +7,7 @@ pub(super) mod in_doubt;
 pub(super) mod inbox;
 mod leader;
 mod lost_transactions;
+mod low_disk;
 pub(super) mod peer_nodes;
 mod proposer;
 mod recent_decisions;
@@ -14,13 +15,8 @@ mod rules;
 pub(super) mod table;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{FutureExt as _, future};
-use tokio::task::JoinHandle;
-use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use unanimo_core::coordinator::{Freshness, may_have_lost};
 use unanimo_core::table::Proposal;
 use unanimo_core::{ClusterId, ParticipantId, PromiseReports};
@@ -30,7 +26,7 @@ use unanimo_transport::{Clock, Connector};
 use super::DriverError;
 use super::admission::CurrentGate;
 use super::participant_calls::Participants;
-use super::retention::low_disk::LowDisk;
+use super::tasks::DriverTasks;
 use super::transaction_usage::TransactionUsage;
 use crate::config::{LiveLimits, RetentionConfig};
 use crate::ids::IdSource;
@@ -38,6 +34,7 @@ use crate::raft::Replica;
 use cluster_time::ClusterTime;
 use leader::LeaderState;
 use lost_transactions::LostTransactions;
+use low_disk::LowDisk;
 use peer_nodes::PeerNodes;
 use recent_decisions::RecentDecisions;
 use table::{ProposalOutcome, ReplicatedTable};
@@ -98,6 +95,16 @@ impl DriverState {
         }
     }
 
+    /// Begins to admit the transactions of a new term.
+    pub(super) fn open_gate(&self) {
+        let participants = Arc::clone(&self.participants);
+        let probe = move |participant: ParticipantId, timeout| {
+            let participants = Arc::clone(&participants);
+            async move { participants.probe_for_work(&participant, timeout).await }.boxed()
+        };
+        self.gate.open(Box::new(probe), self.tasks.clone());
+    }
+
     /// Notes that a member is in doubt about a transaction that the lost cluster may have decided.
     pub(super) fn note_lost_in_doubt(
         &self,
@@ -131,42 +138,5 @@ impl DriverState {
         // Boxed, because the future of every submit would otherwise reserve memory for the barrier's future.
         Box::pin(self.table.barrier()).await?;
         Ok(Freshness::Confirmed)
-    }
-}
-
-/// Spawns the tasks of the driver, and joins them when the node stops.
-#[derive(Default)]
-pub(super) struct DriverTasks {
-    tracker: TaskTracker,
-    stop: CancellationToken,
-}
-
-impl DriverTasks {
-    pub(super) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
-    where
-        F: Future + Send + 'static,
-        F::Output: Send + 'static,
-    {
-        self.tracker.spawn(task)
-    }
-
-    /// Runs a future until [`cancel`](Self::cancel). None if it was cancelled.
-    pub(super) fn until_cancelled<F: Future>(
-        &self,
-        future: F,
-    ) -> impl Future<Output = Option<F::Output>> + use<F> {
-        self.stop.clone().run_until_cancelled_owned(future)
-    }
-
-    pub(super) fn cancel(&self) {
-        self.stop.cancel();
-    }
-
-    /// Waits until all tasks have ended, for `limit` at most.
-    pub(super) async fn wait(&self, limit: Duration) {
-        self.tracker.close();
-        if timeout(limit, self.tracker.wait()).await.is_err() {
-            tracing::warn!("shutdown timeout: transaction tasks are still running");
-        }
     }
 }

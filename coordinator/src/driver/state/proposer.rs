@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use unanimo_core::table::{Command, CommandResult};
 use unanimo_transport::exchange::yield_to_ready_tasks;
 
-use super::DriverTasks;
+use crate::driver::tasks::DriverTasks;
 use crate::raft::{ProposeError, Replica};
 
 /// Maximum number of commands in an entry; merged acknowledgements count as one. Larger entries take long to

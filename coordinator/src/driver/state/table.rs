@@ -8,10 +8,10 @@ use unanimo_core::table::{Command, CommandResult, DecisionRecord, Horizon, Propo
 use unanimo_core::{Members, ParticipantId, TransactionId};
 use unanimo_transport::Clock;
 
-use super::DriverTasks;
 use super::proposer::Proposer;
 use super::recent_decisions::RecentDecisions;
 use crate::driver::DriverError;
+use crate::driver::tasks::DriverTasks;
 use crate::raft::Replica;
 
 /// The result of a proposed decision.

@@ -8,7 +8,6 @@ use openraft::{ServerState, alias};
 use unanimo_core::table::CommandResult;
 
 use super::runtime::RaftRuntime;
-use crate::raft::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// openraft's type parameters.
@@ -44,7 +43,6 @@ pub(crate) type Membership = openraft::Membership<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
-pub(in crate::raft) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub(in crate::raft) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// Whether openraft counts this node as the leader.

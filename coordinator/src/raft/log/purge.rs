@@ -13,8 +13,9 @@
 use tokio::sync::watch;
 
 use super::store::LogStore;
-use crate::raft::adapter::type_config::{Metrics, Raft};
+use crate::raft::adapter::type_config::Metrics;
 use crate::raft::snapshot::store::SnapshotExtent;
+use crate::raft::state_machine::Raft;
 
 /// The least limit on the bytes of log behind a snapshot.
 const MIN_KEPT_BYTES: u64 = 16 * 1024 * 1024;

@@ -34,7 +34,8 @@ use unanimo_proto::v1::{GetStatusReply, GetStatusRequest};
 use unanimo_transport::Connector;
 
 use super::addresses::Addresses;
-use crate::raft::adapter::type_config::{Metrics, Raft, Vote};
+use crate::raft::adapter::type_config::{Metrics, Vote};
+use crate::raft::state_machine::Raft;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Maximum number of probes. A dying process may close its listener after its connections, so a single probe

@@ -13,7 +13,8 @@ use unanimo_core::attempt::{Attempt, Standing};
 use unanimo_core::{AbortReason, Cause, Decision, Output, ParticipantId, Reason, TransactionId, Vote};
 use unanimo_proto::{MalformedMessage, Outcome, identity, transaction_from_wire, v1};
 
-use super::{Problem, Response, json_response};
+use super::Problem;
+use super::response::{Response, json_response};
 
 const UNAPPLIED: &str = "unanimo-unapplied";
 

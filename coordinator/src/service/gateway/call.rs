@@ -6,22 +6,35 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::request::Parts;
 use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;
 use tonic::service::Interceptor as _;
 use tonic::{Extensions, Request, Status};
-use unanimo_core::{IdempotencyKey, TransactionId, key_in_header};
+use unanimo_core::{ClusterId, IdempotencyKey, TransactionId, key_in_header};
 use unanimo_proto::{identity, v1, whole_milliseconds};
 use unanimo_trace::TraceContext;
 use unanimo_transport::{Deadline, Peer};
 
-use super::{Node, Problem};
+use super::Problem;
+use super::body::BodyParser;
+use crate::driver::Driver;
 use crate::service::status::no_leader;
-use crate::service::{GrpcResult, IdentityCheck};
+use crate::service::{AccessLayer, CoordinatorService, GrpcResult, IdentityCheck};
 
 /// Covers a voting phase of the default length, and is shorter than the timeouts of most proxies.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 const TIMEOUTS_MS: RangeInclusive<u32> = 1..=600_000;
+
+/// The parts of the node that the handlers use.
+pub(super) struct Node {
+    pub(super) cluster: ClusterId,
+    pub(super) service: CoordinatorService,
+    pub(super) driver: Driver,
+    pub(super) access: AccessLayer,
+    pub(super) parser: BodyParser,
+    pub(super) stopping: CancellationToken,
+}
 
 /// An admitted request.
 pub(super) struct Call<'a> {

@@ -15,6 +15,7 @@ mod canonical;
 mod interactive;
 mod look_up;
 mod problem;
+mod response;
 mod route;
 mod submit;
 
@@ -24,23 +25,21 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, ORIGIN, X_CONTENT_TYPE_OPTIONS};
+use http::header::ORIGIN;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Version};
-use http_body_util::Full;
-use serde::Serialize;
+use http::{HeaderMap, Request, StatusCode, Version};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tower::{Layer as _, Service};
-use unanimo_core::ClusterId;
 use unanimo_proto::{OPENAPI, forbidden, is_grpc};
 use unanimo_transport::with_reflection;
 
 use self::body::BodyParser;
-use self::call::Call;
+use self::call::{Call, Node};
 use self::problem::Problem;
+use self::response::{Response, response};
 use self::route::Route;
 use super::access::AccessService;
 use super::{AccessLayer, CoordinatorService};
@@ -48,24 +47,12 @@ use crate::config::Config;
 use crate::driver::Driver;
 use crate::metrics;
 
-type Response = http::Response<Body>;
-
 /// Serves the paths below `/v1/`, and refuses all unknown ones. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Gateway {
     node: Arc<Node>,
     /// Serves reflection, and refuses unknown methods in the manner of gRPC.
     other_grpc: AccessService<Routes>,
-}
-
-/// The parts of the node that the handlers use.
-struct Node {
-    cluster: ClusterId,
-    service: CoordinatorService,
-    driver: Driver,
-    access: AccessLayer,
-    parser: BodyParser,
-    stopping: CancellationToken,
 }
 
 impl Gateway {
@@ -168,27 +155,4 @@ fn refuse_pages(headers: &HeaderMap, call: Option<unanimo_core::access::Call>) -
     Err(forbidden(
         "a page in a browser may not call a node, and the request has the header Origin or Sec-Fetch-Site; nothing was started",
     ))
-}
-
-/// A response with one line of JSON.
-fn json_response(status: StatusCode, kind: &'static str, value: &impl Serialize) -> Response {
-    let mut json = serde_json::to_vec(value)
-        .unwrap_or_else(|error| unreachable!("the gateway's types have only names as keys: {error}"));
-    json.push(b'\n');
-    response(status, kind, json)
-}
-
-fn response(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Body::new(Full::new(body.into())));
-    *response.status_mut() = status;
-    for (name, value) in [
-        (CONTENT_TYPE, kind),
-        (CACHE_CONTROL, "no-store"),
-        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
-    ] {
-        response
-            .headers_mut()
-            .insert(name, HeaderValue::from_static(value));
-    }
-    response
 }

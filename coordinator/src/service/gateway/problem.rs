@@ -15,7 +15,7 @@ use unanimo_proto::{ErrorReason, definite, describe, is_tls_required, reason_of,
 use unanimo_transport::MAX_MESSAGE_BYTES;
 
 use super::answer::Abort;
-use super::{Response, json_response};
+use super::response::{Response, json_response};
 use crate::metrics;
 
 /// Limit of a detail in characters, because it may quote the request.
