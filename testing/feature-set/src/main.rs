@@ -1,0 +1,3 @@
+//! Cargo needs a target. The package exists for its manifest.
+
+fn main() {}
