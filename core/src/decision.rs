@@ -160,23 +160,21 @@ impl fmt::Display for Violation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::reason::{EXPIRED, NEVER_SAW};
 
     #[test]
     fn only_transient_aborts_may_succeed_later() {
-        let voted_no = |reason: &str| AbortReason::VotedNo {
+        let voted_no = |reason: Reason| AbortReason::VotedNo {
             participant: "bank".parse().unwrap(),
-            reason: reason.into(),
+            reason,
         };
         for reason in [
-            "busy",
-            "busy: too many audits",
-            "this participant never saw its operation",
-            "the deadline passed before the commit was requested, or the participant shut down",
+            Reason::from("busy"), Reason::from("busy: too many audits"), NEVER_SAW.into(), EXPIRED.into(),
         ] {
-            assert!(voted_no(reason).may_succeed_later(), "{reason}");
+            assert!(voted_no(reason.clone()).may_succeed_later(), "{reason}");
         }
         for reason in ["", "insufficient funds", "business closed", "busybody"] {
-            assert!(!voted_no(reason).may_succeed_later(), "{reason}");
+            assert!(!voted_no(reason.into()).may_succeed_later(), "{reason}");
         }
         let missing = Members::from(["bank".parse().unwrap()]);
         assert!(AbortReason::DeadlinePassed { missing }.may_succeed_later());

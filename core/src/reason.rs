@@ -3,8 +3,8 @@
 //! What happens after an abort depends only on its cause. A service's refusal is an answer, and final for the
 //! idempotency key. Every other cause is an accident, after which [another attempt](crate::attempt) may run.
 //!
-//! A reason may also arrive as a bare text: from `Vote::no`, from a participant that sends no cause, or from
-//! a stored record that has none. `Reason::from` gives such a text its cause, and no other code reads one.
+//! Every reason gets its cause where it is made. Two readers derive it from a text instead: `Reason::from`,
+//! for a service's short form "busy: …", and `Reason::of_record`, for data that was stored without causes.
 
 use std::fmt;
 use std::ops::Deref;
@@ -96,20 +96,25 @@ struct Parts {
 /// A bare text with this prefix has the cause [`Cause::Busy`].
 const BUSY: &str = "busy:";
 
-// The texts of the protocol's own reasons. They never change, because stored records have them without a
-// cause.
-pub(crate) const ABORTED: &str = "the transaction is aborted";
-pub(crate) const NEVER_SAW: &str = "this participant never saw its operation";
-pub(crate) const TOO_LATE: &str = "the deadline passed before the participant could promise";
-pub(crate) const EXPIRED: &str =
-    "the deadline passed before the commit was requested, or the participant shut down";
-pub(crate) const SUPERSEDED: &str = "this participant has already promised or finished the transaction";
-pub(crate) const PROMISE_LOST: &str = "the participant's database no longer has the promise";
-const CLOSED: &str = "the transaction is closed: its outcome may be forgotten";
-pub(crate) const OTHER_WORK: &str =
-    "the vote was requested without a receipt of exactly the calls that this participant holds";
-pub(crate) const UNFINISHED: &str = "an operation was still running when the commit was requested";
-pub(crate) const OTHER_REQUEST: &str = "the transaction id belongs to another request";
+/// A reason that the protocol itself gives.
+#[derive(Clone, Copy)]
+pub(crate) struct ProtocolReason(Cause, &'static str);
+
+pub(crate) const ABORTED: ProtocolReason = ProtocolReason(Cause::Ended, "the transaction is aborted");
+pub(crate) const NEVER_SAW: ProtocolReason = ProtocolReason(Cause::WorkLost, "this participant never saw its operation");
+pub(crate) const TOO_LATE: ProtocolReason = ProtocolReason(Cause::Deadline, "the deadline passed before the participant could promise");
+pub(crate) const EXPIRED: ProtocolReason =
+    ProtocolReason(Cause::Deadline, "the deadline passed before the commit was requested, or the participant shut down");
+pub(crate) const SUPERSEDED: ProtocolReason = ProtocolReason(Cause::Ended, "this participant has already promised or finished the transaction");
+pub(crate) const PROMISE_LOST: ProtocolReason = ProtocolReason(Cause::WorkLost, "the participant's database no longer has the promise");
+const CLOSED: ProtocolReason = ProtocolReason(Cause::Ended, "the transaction is closed: its outcome may be forgotten");
+pub(crate) const OTHER_WORK: ProtocolReason =
+    ProtocolReason(Cause::WorkLost, "the vote was requested without a receipt of exactly the calls that this participant holds");
+pub(crate) const UNFINISHED: ProtocolReason = ProtocolReason(Cause::WorkLost, "an operation was still running when the commit was requested");
+pub(crate) const OTHER_REQUEST: ProtocolReason = ProtocolReason(Cause::OtherRequest, "the transaction id belongs to another request");
+
+/// Stored records may have these texts without a cause, so the texts never change.
+const STORED_WITHOUT_CAUSE: [ProtocolReason; 10] = [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, SUPERSEDED, PROMISE_LOST, CLOSED, OTHER_WORK, UNFINISHED, OTHER_REQUEST];
 
 impl Reason {
     /// Longer texts are cut, in characters.
@@ -188,30 +193,28 @@ impl Reason {
         Self::of(self.cause(), text.into(), self.0.value.clone())
     }
 
-    /// The cause, unless the text alone implies it. Records omit an implied cause, so a record that an
-    /// earlier version has written keeps its bytes when it is written again.
+    /// The reason in a record that has a text and no cause.
     #[doc(hidden)]
-    pub fn explicit_cause(&self) -> Option<Cause> {
-        Some(self.cause()).filter(|cause| *cause != implied_cause(self.text()))
+    pub fn of_record(text: String) -> Self {
+        match STORED_WITHOUT_CAUSE.into_iter().find(|known| known.1 == text) {
+            Some(known) => known.into(),
+            None if text.starts_with("malformed operation:") => Self::not_understood(text),
+            None => text.into(),
+        }
     }
 }
 
-fn implied_cause(text: &str) -> Cause {
-    match text {
-        ABORTED | SUPERSEDED | CLOSED => Cause::Ended,
-        NEVER_SAW | PROMISE_LOST | OTHER_WORK | UNFINISHED => Cause::WorkLost,
-        TOO_LATE | EXPIRED => Cause::Deadline,
-        OTHER_REQUEST => Cause::OtherRequest,
-        _ if text == "busy" || text.starts_with(BUSY) => Cause::Busy,
-        _ if text.starts_with("malformed operation:") => Cause::NotUnderstood,
-        _ => Cause::Refused,
+impl From<ProtocolReason> for Reason {
+    fn from(ProtocolReason(cause, text): ProtocolReason) -> Self {
+        Self::new(cause, text)
     }
 }
 
-/// A bare text is a refusal, unless it begins with "busy:" or is one of the library's own.
+/// A bare text is a refusal, unless it begins with "busy:".
 impl From<String> for Reason {
     fn from(text: String) -> Self {
-        Self::new(implied_cause(&text), text)
+        let is_busy = text == "busy" || text.starts_with(BUSY);
+        Self::new(if is_busy { Cause::Busy } else { Cause::Refused }, text)
     }
 }
 
@@ -257,9 +260,7 @@ impl fmt::Display for Reason {
 
 impl fmt::Debug for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", self.text())?;
-        self.explicit_cause()
-            .map_or(Ok(()), |cause| write!(f, " ({cause})"))
+        write!(f, "{:?} ({})", self.text(), self.cause())
     }
 }
 
@@ -270,29 +271,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bare_text_gets_its_cause() {
-        for (text, cause) in [
-            ("insufficient funds", Cause::Refused),
-            ("", Cause::Refused),
-            ("business closed", Cause::Refused),
-            ("busy", Cause::Busy),
-            ("busy: too many audits", Cause::Busy),
-            ("malformed operation: expected a number", Cause::NotUnderstood),
-            ("this participant never saw its operation", Cause::WorkLost),
-            ("the transaction is aborted", Cause::Ended),
-            (
-                "the transaction id belongs to another request",
-                Cause::OtherRequest,
-            ),
+    fn only_the_text_of_a_record_implies_a_cause_other_than_refused_or_busy() {
+        use Cause::{Busy, Ended, NotUnderstood, OtherRequest, Refused, WorkLost};
+        for (text, of_service, of_record) in [
+            ("insufficient funds", Refused, Refused),
+            ("", Refused, Refused),
+            ("business closed", Refused, Refused),
+            ("busy", Busy, Busy),
+            ("busy: too many audits", Busy, Busy),
+            ("malformed operation: expected a number", Refused, NotUnderstood),
+            ("this participant never saw its operation", Refused, WorkLost),
+            ("the transaction is aborted", Refused, Ended),
+            ("the transaction id belongs to another request", Refused, OtherRequest),
         ] {
-            assert_eq!(Reason::from(text).cause(), cause, "{text}");
+            assert_eq!(Reason::from(text).cause(), of_service, "{text}");
+            assert_eq!(Reason::of_record(text.to_owned()).cause(), of_record, "{text}");
         }
     }
 
     #[test]
     fn a_given_cause_does_not_depend_on_the_text() {
         assert_eq!(Reason::failed("busy: no").cause(), Cause::Failed);
-        assert_eq!(Reason::new(Cause::Refused, ABORTED).cause(), Cause::Refused);
+        assert_eq!(Reason::new(Cause::Refused, "busy: no").cause(), Cause::Refused);
         assert_eq!(Reason::busy("a lock").with_text("cut").cause(), Cause::Busy);
     }
 

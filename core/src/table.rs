@@ -59,7 +59,7 @@ use std::convert::Infallible;
 
 use crate::access::SerialNumber;
 use crate::mutants::{self, Mutant};
-use crate::{AbortReason, Decision, Members, ParticipantId, Timestamp, TransactionId};
+use crate::{AbortReason, Decision, Members, ParticipantId, Reason, Timestamp, TransactionId};
 
 pub use audit::{AUDIT_TRAIL_LENGTH, AuditEntry, AuditId, CommandOutcome};
 pub use binding::find_binding;
@@ -141,8 +141,8 @@ pub fn apply<V: View>(view: &V, command: &Command) -> Result<(Vec<Change>, Comma
     }
 }
 
-/// Whether the cluster has reached a level. Until it has, commands must have the same effect as on nodes of
-/// earlier versions.
+/// Whether the cluster has reached a level. Until it has, commands keep the effect that they have at its
+/// current level, because a stored log may be replayed.
 fn has_reached<V: View>(view: &V, level: Level) -> Result<bool, V::Error> {
     Ok(view.settings()?.is_some_and(|settings| settings.level >= level))
 }
@@ -172,11 +172,11 @@ fn decide<V: View>(view: &V, proposal: &Proposal) -> Result<(Vec<Change>, Comman
     if settings.is_some() {
         record.recorded = horizon.time;
     }
-    // Replicas of an earlier version drop what they do not know.
+    // A log that was written below this level has to give the records that it gave then.
     if settings.is_none_or(|settings| settings.level < Level::ANSWERS) {
         record.results.clear();
         if let Decision::Abort(AbortReason::VotedNo { reason, .. }) = &mut record.decision {
-            *reason = reason.text().into();
+            *reason = Reason::of_record(reason.to_string());
         }
     }
     let mut changes = vec![Change::Record(key, record.clone())];

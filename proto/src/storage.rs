@@ -23,7 +23,7 @@ use unanimo_core::{
 
 use crate::convert::outputs::{
     initiator_vote_from_wire, initiator_vote_to_wire, reason_of_parts, results_from_wire, results_to_wire,
-    stored_cause, value_to_wire,
+    cause_to_wire, value_to_wire,
 };
 use crate::convert::{
     addresses_to_wire, decode_names, encode_keys, encode_members, hash_from_wire, hash_to_wire,
@@ -89,7 +89,7 @@ fn decision_to_disk(decision: &Decision) -> disk::Decision {
                 AbortReason::VotedNo { participant, reason } => Reason::VotedNo(VotedNo {
                     participant: participant.as_str().into(),
                     reason: reason.to_string(),
-                    cause: stored_cause(reason),
+                    cause: cause_to_wire(reason.cause()),
                     value: value_to_wire(reason),
                 }),
                 AbortReason::DeadlinePassed { missing } => Reason::DeadlinePassed(DeadlinePassed {

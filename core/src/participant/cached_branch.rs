@@ -9,7 +9,7 @@ use super::vote::{is_inherited, repeats_yes};
 use crate::mutants::{self, Mutant};
 use crate::reason::ABORTED;
 use crate::table::ClusterIdentity;
-use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Finish, Generation, Timestamp, Vote};
+use crate::{Branch, BranchEffect, BranchInput, BranchPhase, Finish, Generation, Reason, Timestamp, Vote};
 
 /// A branch in the memory of a process, with the origin of its state.
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +129,7 @@ fn declines(branch: &Branch, prepare: &BranchInput, now: Timestamp) -> bool {
     let (_, effects) = branch.clone().step(prepare.clone(), now);
     effects.iter().any(|effect| match effect {
         BranchEffect::Vote(vote) | BranchEffect::Answer(vote) => {
-            !matches!(vote, Vote::No { reason } if reason.text() == ABORTED)
+            !matches!(vote, Vote::No { reason } if *reason == Reason::from(ABORTED))
         }
         _ => false,
     })

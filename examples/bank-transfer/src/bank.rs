@@ -56,7 +56,7 @@ impl ResourceManager for Bank {
     ) -> Result<Preparation, ResourceError> {
         let operation = match Operation::decode(&operation) {
             Ok(operation) => operation,
-            Err(malformed) => return Ok(refused(malformed)),
+            Err(malformed) => return Ok(Preparation::NoWith(Reason::not_understood(malformed.to_string()))),
         };
         if self.promise(transaction, operation)?.is_err() {
             // The missing money may be a recent credit, so the bank tries again once that is on disk.

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use unanimo_core::Timestamp;
-use unanimo_participant::{Durable, LockHolder, Preparation, ResourceError, ResourceManager, TransactionId};
+use unanimo_participant::{Durable, LockHolder, Preparation, Reason, ResourceError, ResourceManager, TransactionId};
 
 use crate::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, busy, wait_for_cut};
 use crate::bank::{Bank, State, refused};
@@ -69,7 +69,7 @@ impl ResourceManager for BankWithAudits {
             Ok(BankRequest::Move(_)) => self.prepare_transfer(transaction, operation).await,
             Ok(BankRequest::Audit { cut }) => Ok(self.prepare_audit(transaction, cut).await?),
             Ok(BankRequest::Check { account, at_least }) => Ok(self.check(account, at_least).await?),
-            Err(malformed) => Ok(refused(malformed)),
+            Err(malformed) => Ok(Preparation::NoWith(Reason::not_understood(malformed.to_string()))),
         }
     }
 

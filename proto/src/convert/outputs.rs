@@ -27,11 +27,6 @@ pub(crate) fn cause_to_wire(cause: Cause) -> i32 {
     known.map_or(v1::Cause::Failed, |(_, wire)| *wire).into()
 }
 
-/// The cause for a record, which omits one that its text implies.
-pub(crate) fn stored_cause(reason: &Reason) -> i32 {
-    reason.explicit_cause().map_or(0, cause_to_wire)
-}
-
 pub(crate) fn value_to_wire(reason: &Reason) -> Option<Bytes> {
     reason.value().map(Output::to_shared)
 }
@@ -41,7 +36,7 @@ pub(crate) fn value_to_wire(reason: &Reason) -> Option<Bytes> {
 pub(crate) fn reason_of_parts(text: String, cause: i32, value: Option<Bytes>) -> Reason {
     let known = CAUSES.iter().find(|(_, wire)| i32::from(*wire) == cause);
     let reason = match cause {
-        0 => Reason::from(text),
+        0 => Reason::of_record(text),
         _ => Reason::new(known.map_or(Cause::Failed, |(known, _)| *known), text),
     };
     match (reason.cause(), value) {

@@ -11,7 +11,7 @@ use unanimo_core::{
 
 use super::administration::{optional_identity_from_disk, optional_identity_to_disk};
 use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
-use crate::convert::outputs::{reason_of_parts, stored_cause, value_to_wire};
+use crate::convert::outputs::{reason_of_parts, cause_to_wire, value_to_wire};
 use crate::convert::{decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire};
 use crate::{MalformedMessage, internal as disk};
 use unanimo_core::Output;
@@ -54,7 +54,7 @@ pub fn encode_participant_record(participant: &ParticipantId, record: &Record) -
         Record::Aborted { transaction, reason } => on_disk::Record::Aborted(on_disk::Aborted {
             transaction: transaction_to_disk(*transaction),
             reason: reason.to_string(),
-            cause: stored_cause(reason),
+            cause: cause_to_wire(reason.cause()),
             value: value_to_wire(reason),
         }),
     };
@@ -210,7 +210,7 @@ pub fn encode_finished_branch(branch: &Branch) -> Option<Vec<u8>> {
         }),
         Finish::Aborted { reason } => on_disk::Finish::Aborted(on_disk::Aborted {
             reason: reason.to_string(),
-            cause: stored_cause(reason),
+            cause: cause_to_wire(reason.cause()),
             value: value_to_wire(reason),
         }),
         // Read-only votes are kept in memory only: losing one costs at most an abort.

@@ -238,7 +238,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         Some((Vote::ReadOnly, None)),
         None,
     );
-    let other_request = Some((Vote::no(OTHER_REQUEST), None));
+    let other_request = Some((Vote::from(crate::Reason::from(OTHER_REQUEST)), None));
     // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit
     // (`None`: no decision).
     let cases = [

@@ -45,6 +45,7 @@ fn yes_with_sum(total: u64) -> Preparation {
 fn refusal(answer: Preparation) -> String {
     match answer {
         Preparation::No { reason } => reason,
+        Preparation::NoWith(reason) => reason.to_string(),
         other => panic!("not refused: {other:?}"),
     }
 }

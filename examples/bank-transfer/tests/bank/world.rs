@@ -123,6 +123,7 @@ impl<Manager: ResourceManager + Clone + From<Bank>> WorldOf<Manager> {
                 None
             }
             Preparation::No { reason } => Some(reason),
+            Preparation::NoWith(reason) => Some(reason.to_string()),
             other => panic!("unexpected vote {other:?}"),
         }
     }
