@@ -1,9 +1,13 @@
 //! The login of a replication session at one host, with TLS and password.
+//!
+//! `tokio-postgres` cannot send the start-up parameter `replication`, so this module orders the steps of the
+//! login. The messages and the hashes are those of `postgres-protocol`.
 
 use std::sync::Arc;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::BytesMut;
 use postgres_protocol::authentication::{md5_hash, sasl};
+use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -11,19 +15,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::fallible_iterator::FallibleIterator as _;
 use tokio_rustls::TlsConnector;
 
 use crate::BoxError;
-use crate::postgres::replication::{Replication, Socket, malformed, refusal};
+use crate::postgres::replication::{Replication, Socket, malformed};
 use crate::postgres::server_certificate::end_point_hash;
-
-/// The server's requests for authentication.
-const OK: u32 = 0;
-const PASSWORD: u32 = 3;
-const MD5: u32 = 5;
-const SASL: u32 = 10;
-const SASL_CONTINUE: u32 = 11;
-const SASL_FINAL: u32 = 12;
 
 const UNBOUND: &str = "the connection string has channel_binding=require, but the login has no channel binding: it needs TLS, and \
                        scram-sha-256 in pg_hba.conf";
@@ -81,14 +78,9 @@ impl Replication {
         self.send(|message| frontend::startup_message(parameters, message))
             .await?;
         self.authenticate(user, config, end_point).await?;
-        loop {
-            match self.receive().await? {
-                (b'E', content) => return Err(refusal(&content)),
-                (b'Z', _) => return Ok(()),
-                // Ignores `ParameterStatus` and `BackendKeyData`, the key for cancel requests.
-                _ => {}
-            }
-        }
+        // Skips `ParameterStatus` and `BackendKeyData`, the key for cancel requests.
+        while !matches!(self.receive_unless_refused().await?, Message::ReadyForQuery(_)) {}
+        Ok(())
     }
 
     async fn authenticate(
@@ -97,36 +89,39 @@ impl Replication {
         config: &Config,
         end_point: EndPoint,
     ) -> Result<(), BoxError> {
-        let (request, data) = self.receive_auth_request().await?;
-        if request != SASL && config.get_channel_binding() == ChannelBinding::Require {
+        let request = self.receive_unless_refused().await?;
+        if !matches!(request, Message::AuthenticationSasl(_))
+            && config.get_channel_binding() == ChannelBinding::Require
+        {
             return Err(UNBOUND.into());
         }
-        if request == OK {
+        if matches!(request, Message::AuthenticationOk) {
             return Ok(());
         }
         let password = config
             .get_password()
             .ok_or("the server requires a password, but none is configured")?;
         match request {
-            PASSWORD => {
+            Message::AuthenticationCleartextPassword => {
                 self.send(|message| frontend::password_message(password, message))
                     .await?;
             }
-            MD5 => {
-                let salt = data.get(..4).and_then(|salt| salt.try_into().ok());
-                let hash = md5_hash(user.as_bytes(), password, salt.ok_or_else(malformed)?);
+            Message::AuthenticationMd5Password(md5) => {
+                let hash = md5_hash(user.as_bytes(), password, md5.salt());
                 self.send(|message| frontend::password_message(hash.as_bytes(), message))
                     .await?;
             }
-            SASL => {
-                let (mechanism, binding) = choose_mechanism(&data, config.get_channel_binding(), end_point)?;
+            Message::AuthenticationSasl(request) => {
+                let offered: Vec<_> = request.mechanisms().collect()?;
+                let (mechanism, binding) =
+                    choose_mechanism(&offered, config.get_channel_binding(), end_point)?;
                 self.authenticate_scram(mechanism, sasl::ScramSha256::new(password, binding))
                     .await?;
             }
             _ => return Err("the server requests an unknown authentication method".into()),
         }
-        match self.receive_auth_request().await? {
-            (OK, _) => Ok(()),
+        match self.receive_unless_refused().await? {
+            Message::AuthenticationOk => Ok(()),
             _ => Err(malformed()),
         }
     }
@@ -139,46 +134,32 @@ impl Replication {
     ) -> Result<(), BoxError> {
         self.send(|message| frontend::sasl_initial_response(mechanism, scram.message(), message))
             .await?;
-        let (SASL_CONTINUE, data) = self.receive_auth_request().await? else {
+        let Message::AuthenticationSaslContinue(challenge) = self.receive_unless_refused().await? else {
             return Err(malformed());
         };
-        scram.update(&data)?;
+        scram.update(challenge.data())?;
         self.send(|message| frontend::sasl_response(scram.message(), message))
             .await?;
-        let (SASL_FINAL, data) = self.receive_auth_request().await? else {
+        let Message::AuthenticationSaslFinal(proof) = self.receive_unless_refused().await? else {
             return Err(malformed());
         };
-        Ok(scram.finish(&data)?)
-    }
-
-    /// Receives the server's next authentication request: its code and its data.
-    async fn receive_auth_request(&mut self) -> Result<(u32, Bytes), BoxError> {
-        match self.receive().await? {
-            (b'R', mut content) if content.len() >= 4 => Ok((content.get_u32(), content)),
-            (b'E', content) => Err(refusal(&content)),
-            _ => Err(malformed()),
-        }
+        Ok(scram.finish(proof.data())?)
     }
 }
 
 /// Chooses among the server's SASL mechanisms, and prefers the one with channel binding.
 fn choose_mechanism(
-    offered: &[u8],
+    offered: &[&str],
     wanted: ChannelBinding,
     end_point: EndPoint,
 ) -> Result<(&'static str, sasl::ChannelBinding), BoxError> {
-    let offers = |mechanism: &str| {
-        offered
-            .split(|byte| *byte == 0)
-            .any(|name| name == mechanism.as_bytes())
-    };
     match end_point.filter(|_| wanted != ChannelBinding::Disable) {
-        Some(hash) if offers(sasl::SCRAM_SHA_256_PLUS) => Ok((
+        Some(hash) if offered.contains(&sasl::SCRAM_SHA_256_PLUS) => Ok((
             sasl::SCRAM_SHA_256_PLUS,
             sasl::ChannelBinding::tls_server_end_point(hash),
         )),
         _ if wanted == ChannelBinding::Require => Err(UNBOUND.into()),
-        _ if !offers(sasl::SCRAM_SHA_256) => Err("the server does not offer SCRAM-SHA-256".into()),
+        _ if !offered.contains(&sasl::SCRAM_SHA_256) => Err("the server does not offer SCRAM-SHA-256".into()),
         // Tells the server that the client could bind, so that it detects a mechanism that was removed on the
         // way.
         Some(_) => Ok((sasl::SCRAM_SHA_256, sasl::ChannelBinding::unrequested())),

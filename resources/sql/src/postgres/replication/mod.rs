@@ -3,18 +3,22 @@
 
 mod login;
 
-use std::borrow::Cow;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use postgres_protocol::message::backend::{COPY_OUT_RESPONSE_TAG, ErrorResponseBody, Header, Message};
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio_postgres::fallible_iterator::FallibleIterator as _;
 
 use crate::BoxError;
 
 /// Minimum buffer for a read.
 const READ_BYTES: usize = 16 << 10;
+
+/// The tag of `CopyBothResponse`, with which the server begins to send its log.
+const COPY_BOTH_RESPONSE_TAG: u8 = b'W';
 
 /// PostgreSQL's timestamps start in the year 2000.
 const EPOCH: Duration = Duration::from_secs(946_684_800);
@@ -57,17 +61,21 @@ impl Replication {
         self.send(|message| frontend::query(command, message)).await?;
         let (mut value, mut refused) = (String::new(), None);
         loop {
-            let (tag, content) = match self.receive().await {
+            let message = match self.receive().await {
                 Ok(message) => message,
                 // The server closes the connection after a fatal error, so its error message takes priority
                 // over the read error.
                 Err(error) => return Err(refused.unwrap_or(error)),
             };
-            match tag {
-                // The value follows the number of columns and its own length.
-                b'D' => value = String::from_utf8_lossy(content.get(6..).unwrap_or_default()).into_owned(),
-                b'E' => refused = Some(refusal(&content)),
-                b'Z' | b'W' => return refused.map_or(Ok(value), Err),
+            match message {
+                Message::DataRow(row) => {
+                    let column = row.ranges().next()?.flatten().unwrap_or_default();
+                    value = String::from_utf8_lossy(&row.buffer()[column]).into_owned();
+                }
+                Message::ErrorResponse(error) => refused = Some(refusal(&error)),
+                Message::ReadyForQuery(_) | Message::CopyOutResponse(_) => {
+                    return refused.map_or(Ok(value), Err);
+                }
                 _ => {}
             }
         }
@@ -80,10 +88,9 @@ impl Replication {
     /// The server ends the replication, or the connection is lost.
     pub async fn next(&mut self) -> Result<LogEvent, BoxError> {
         loop {
-            let mut content = match self.receive().await? {
-                (b'd', content) => content,
-                (b'E', content) => return Err(refusal(&content)),
-                (b'c', _) => return Err("the server ended the replication stream".into()),
+            let mut content = match self.receive_unless_refused().await? {
+                Message::CopyData(data) => data.into_bytes(),
+                Message::CopyDone => return Err("the server ended the replication stream".into()),
                 _ => continue,
             };
             match content.first() {
@@ -139,20 +146,26 @@ impl Replication {
         Ok(self.socket.flush().await?)
     }
 
-    /// Receives the next message, as its tag and content. Cancel-safe.
-    async fn receive(&mut self) -> Result<(u8, Bytes), BoxError> {
+    /// Receives the next message, and fails if it is an error. Cancel-safe.
+    async fn receive_unless_refused(&mut self) -> Result<Message, BoxError> {
+        match self.receive().await? {
+            Message::ErrorResponse(error) => Err(refusal(&error)),
+            message => Ok(message),
+        }
+    }
+
+    /// Receives the next message. Cancel-safe.
+    async fn receive(&mut self) -> Result<Message, BoxError> {
         loop {
-            if let [tag, a, b, c, d, ..] = self.received[..] {
-                // The length includes itself, but not the tag.
-                let length = usize::try_from(u32::from_be_bytes([a, b, c, d]))?;
-                if length < 4 {
-                    return Err(malformed());
+            // The parser would allocate whatever length a header claims, so it gets only whole messages.
+            if let Some(header) = Header::parse(&self.received)?
+                && self.received.len() > usize::try_from(header.len())?
+            {
+                // The parser lacks `CopyBothResponse`, whose fields are those of `CopyOutResponse`.
+                if header.tag() == COPY_BOTH_RESPONSE_TAG {
+                    self.received[0] = COPY_OUT_RESPONSE_TAG;
                 }
-                if self.received.len() > length {
-                    let mut message = self.received.split_to(length + 1);
-                    message.advance(5);
-                    return Ok((tag, message.freeze()));
-                }
+                return Message::parse(&mut self.received)?.ok_or_else(malformed);
             }
             self.received.reserve(READ_BYTES);
             if self.socket.read_buf(&mut self.received).await? == 0 {
@@ -163,20 +176,16 @@ impl Replication {
 }
 
 /// The server's message, detail and hint.
-fn refusal(content: &[u8]) -> BoxError {
-    let parts = b"MDH".map(|tag| error_field(content, tag));
-    parts.into_iter().flatten().collect::<Vec<_>>().join(". ").into()
+fn refusal(error: &ErrorResponseBody) -> BoxError {
+    let parts = b"MDH".iter().filter_map(|tag| {
+        let field = error.fields().find(|field| Ok(field.type_() == *tag)).ok()??;
+        Some(String::from_utf8_lossy(field.value_bytes()).into_owned())
+    });
+    parts.collect::<Vec<_>>().join(". ").into()
 }
 
 fn malformed() -> BoxError {
     "the server's reply violates the PostgreSQL protocol".into()
-}
-
-/// The field with this tag in the body of an `ErrorResponse`.
-fn error_field(body: &[u8], tag: u8) -> Option<Cow<'_, str>> {
-    let mut fields = body.split(|byte| *byte == 0);
-    let found = fields.find_map(|field| field.strip_prefix(&[tag]));
-    found.map(String::from_utf8_lossy)
 }
 
 #[cfg(test)]
