@@ -2,12 +2,15 @@
 //! stored.
 //!
 //! Two deliveries are the same message if they have the same source and id; all else may differ. But stored
-//! marks and serialised operations may also identify a message by a bare UUID, without its source, and so may
-//! the processes that share them during an upgrade. That has two consequences:
+//! marks and stored operations may also identify a message by a bare UUID, without its source. So the mark of
+//! a UUID has a second row, its *alias*, under the bare UUID: inserting the alias finds such a mark, and such
+//! an operation finds the alias.
 //!
-//! - The mark of a UUID has a second row, its *alias*, under the bare UUID.
-//! - An operation refuses unknown fields, so a serialised mark has none for the source. A fingerprint of the
-//!   source is part of `day`.
+//! Every process that shares the tables has to write both rows. A process that can insert only one of the two
+//! concludes that the alias was there, so it would take a mark without its alias for a new message.
+//!
+//! An operation refuses unknown fields, so a serialised mark has none for the source. A fingerprint of the
+//! source is part of `day`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -25,8 +25,7 @@ pub(super) struct DayTable {
     /// new.
     insert: String,
     /// As `insert`, for an alias and its mark, each with the consumer. An alias has a negative count of
-    /// deliveries. It makes a process that ignores the source of a UUID wait for this delivery, and skip the
-    /// message.
+    /// deliveries, which tells it from the mark of a bare UUID.
     insert_with_alias: String,
     /// Counts a duplicate in the row of a bare UUID, unless that is an alias. Such a row is the mark of this
     /// UUID for all sources.
