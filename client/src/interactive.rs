@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tower::Layer as _;
-use unanimo_core::table::Level;
 use unanimo_core::{Decision, EarlierCall, Members, TransactionId};
 use unanimo_proto::Context;
 use unanimo_transport::{Clock as _, SystemClock};
@@ -67,18 +66,13 @@ impl Client {
     ///
     /// [`CallError`] if no coordinator returned an id within `timeout`.
     pub async fn begin(&self, timeout: Duration) -> Result<InteractiveTransaction, CallError> {
-        let (transaction, level) = self.interactive_id(timeout).await?;
-        Ok(InteractiveTransaction::new(
-            self.clone(),
-            transaction,
-            level,
-            timeout,
-        ))
+        let transaction = self.interactive_id(timeout).await?;
+        Ok(InteractiveTransaction::new(self.clone(), transaction, timeout))
     }
 }
 
 impl InteractiveTransaction {
-    fn new(client: Client, transaction: TransactionId, level: Level, timeout: Duration) -> Self {
+    fn new(client: Client, transaction: TransactionId, timeout: Duration) -> Self {
         let context = Context {
             cluster: client.cluster().clone(),
             transaction,
@@ -86,7 +80,7 @@ impl InteractiveTransaction {
             remaining: timeout,
         };
         Self {
-            calls: Calls::of_initiator(context, level, Arc::clone(client.warnings())),
+            calls: Calls::of_initiator(context, Arc::clone(client.warnings())),
             client,
             abort_delay: Some(Duration::ZERO),
         }

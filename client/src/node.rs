@@ -8,17 +8,17 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 use unanimo_proto::identity::IdentityHeader;
+use unanimo_proto::v1;
 use unanimo_proto::v1::coordinator_client::CoordinatorClient;
 use unanimo_proto::v1::initiator_answer::Answer;
 use unanimo_proto::v1::initiator_call::Call;
-use unanimo_proto::{ErrorReason, reason_of, v1};
 use unanimo_trace::Span;
 use unanimo_transport::exchange::{InitiatorCall, Initiators, StreamClient};
 use unanimo_transport::{BadAddress, Connector, MAX_MESSAGE_BYTES};
@@ -270,22 +270,13 @@ impl Connection {
         }
     }
 
-    /// Aborts over the stream, if the node knows that call there.
+    /// Aborts over the stream.
     pub(crate) async fn abort(
         &self,
         request: &v1::AbortTransactionRequest,
         until: Instant,
     ) -> Result<v1::AbortTransactionReply, Status> {
-        let call = || Call::Abort(request.clone());
-        let answer = match self.call(call, until).await {
-            // A request that really is malformed is refused again.
-            Err(error) if reason_of(&error) == Some(ErrorReason::Malformed) => {
-                let unary = Box::pin(timeout_at(until, self.call_unary(call(), until))).await;
-                unary.unwrap_or_else(|_| Err(Status::deadline_exceeded("attempt timed out")))
-            }
-            answered => answered,
-        };
-        match answer? {
+        match self.call(|| Call::Abort(request.clone()), until).await? {
             Answer::Aborted(reply) => Ok(reply),
             _ => Err(mismatched_reply()),
         }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tonic::{Code, Request};
+use tonic::Request;
 use unanimo_core::access::SerialNumber;
 use unanimo_core::deadlock::LockWait;
 use unanimo_core::registration::RegistrationReply;
@@ -63,11 +63,7 @@ impl Client {
             waits: waits.iter().map(Into::into).collect(),
         };
         let call = async |mut node: NodeClient, request| {
-            let reply: v1::ReportWaitsReply = match node.report_waits(request).await {
-                // A node of an earlier version finds no deadlocks, and is no worse for other calls.
-                Err(error) if error.code() == Code::Unimplemented => return Ok(Vec::new()),
-                reply => reply?.into_inner(),
-            };
+            let reply: v1::ReportWaitsReply = node.report_waits(request).await?.into_inner();
             check_cluster(self.cluster(), &reply.cluster)?;
             let victims = reply.victims.iter().map(|victim| transaction_from_wire(victim));
             victims.collect::<Result<_, _>>().map_err(malformed)

@@ -106,8 +106,8 @@ impl Client {
 }
 
 impl Client {
-    /// Refuses unless every node knows attempts. An earlier node would drop that field of a request, and bind
-    /// the key to a single attempt without results.
+    /// Refuses below the level at which keys have attempts. There a node may bind the key to a single attempt
+    /// without results.
     async fn require_attempts(&self, key: &IdempotencyKey, timeout: Duration) -> Result<(), SubmitError> {
         // Nodes name their identity from the same level on.
         if self.has_pinned() {

@@ -6,12 +6,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::future::ready;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use futures::TryStreamExt as _;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio::sync::{Barrier, watch};
@@ -23,14 +22,14 @@ use unanimo_client::{
     AbortReason, CallError, Client, ClientError, ClientOptions, CommitError, Credentials, Decision,
     InteractiveTransaction, Operation, SubmitError, TransactionId,
 };
-use unanimo_core::Generation;
+use unanimo_core::{CallNumber, Generation};
 use unanimo_harness::{Authority, Proxy, Validity, wait_until};
 use unanimo_proto::v1::coordinator_server::{Coordinator, CoordinatorServer};
 use unanimo_proto::{
-    BRANCH_KEY, BranchReport, BranchState, ErrorReason, Outcome, forbidden, refusal, tls_required, v1,
-    with_retry_after,
+    BRANCH_KEY, BranchReport, BranchState, CallWork, ErrorReason, Outcome, forbidden, refusal, tls_required,
+    v1, with_retry_after,
 };
-use unanimo_transport::exchange::{Answers, Initiators, answer};
+use unanimo_transport::exchange::{Answers, Initiators};
 use unanimo_transport::{Acceptor, Keepalive, Peer, TcpConnector};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -60,8 +59,6 @@ struct ScriptedCoordinator {
     aborts: watch::Sender<Vec<v1::AbortTransactionRequest>>,
     /// The serial numbers of the certificates with which `submit` was called.
     serials: Arc<Mutex<BTreeSet<String>>>,
-    /// Whether it accepts streams, on which it knows no `Abort`.
-    has_streams: Arc<AtomicBool>,
 }
 
 impl ScriptedCoordinator {
@@ -72,7 +69,6 @@ impl ScriptedCoordinator {
             begun: Arc::default(),
             aborts: watch::Sender::default(),
             serials: Arc::default(),
-            has_streams: Arc::default(),
         };
         let address = this.serve(None).await;
         (this, address)
@@ -226,21 +222,12 @@ impl Coordinator for ScriptedCoordinator {
         Err(refusal(ErrorReason::Outdated, "from an old copy"))
     }
 
-    /// Refuses the stream by default, so that the client falls back to unary calls.
+    /// Refuses the stream, so that the client falls back to unary calls.
     async fn exchange(
         &self,
-        calls: Request<Streaming<v1::InitiatorCalls>>,
+        _: Request<Streaming<v1::InitiatorCalls>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        if !self.has_streams.load(Ordering::SeqCst) {
-            return Err(Status::unimplemented("no streams"));
-        }
-        // A decoder skips a field that it does not know.
-        let unknown = calls.into_inner().map_ok(|mut message| {
-            message.calls.iter_mut().for_each(|call| call.call = None);
-            message
-        });
-        let answers = answer::<Initiators, _, _>(unknown, std::future::pending(), |_| std::future::pending());
-        Ok(Response::new(answers))
+        Err(Status::unimplemented("no streams"))
     }
 }
 
@@ -749,7 +736,10 @@ async fn begin_joined(client: &Client) -> InteractiveTransaction {
         participant: "a".parse().unwrap(),
         generation: Generation(1),
         state: BranchState::Joined,
-        work: None,
+        work: CallWork {
+            call: CallNumber::new(1),
+            operations: 1,
+        },
     };
     let service = service_fn(|_: http::Request<()>| {
         let response = http::Response::builder().header(BRANCH_KEY, report.to_wire());
@@ -761,9 +751,8 @@ async fn begin_joined(client: &Client) -> InteractiveTransaction {
 }
 
 #[tokio::test]
-async fn a_node_without_spare_ids_and_streamed_aborts_gets_unary_calls() {
+async fn a_node_without_spare_ids_is_asked_for_each_transaction() {
     let (coordinator, address) = ScriptedCoordinator::start([]).await;
-    coordinator.has_streams.store(true, Ordering::SeqCst);
     let client = Client::connect("test".parse().unwrap(), [address]).unwrap();
     for _ in 0..3 {
         let aborted = begin_joined(&client).await.abort(TIMEOUT).await;

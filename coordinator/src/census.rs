@@ -1,7 +1,6 @@
 //! Counts waiting transactions by what they wait for.
 //!
-//! The leader counts, because a list of a million undelivered aborts is too long to send. The operator's
-//! commands count a list only if the leader runs an earlier version.
+//! The leader counts, because a list of a million undelivered aborts is too long to send.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

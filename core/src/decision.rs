@@ -169,7 +169,10 @@ mod tests {
             reason,
         };
         for reason in [
-            Reason::from("busy"), Reason::from("busy: too many audits"), NEVER_SAW.into(), EXPIRED.into(),
+            Reason::from("busy"),
+            Reason::from("busy: too many audits"),
+            NEVER_SAW.into(),
+            EXPIRED.into(),
         ] {
             assert!(voted_no(reason.clone()).may_succeed_later(), "{reason}");
         }

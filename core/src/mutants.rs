@@ -237,7 +237,7 @@ impl Mutant {
             Self::M55 => "a sweep voids tickets in a database that the cluster has not confirmed",
             Self::M56 => "an agent claims a ticket that is not prepared",
             Self::F2 => "dead connections are not detected",
-            Self::F4 => "a client does not number the calls of an interactive transaction",
+            Self::F4 => "a service ignores the numbers of an interactive transaction's calls",
             Self::F5 => "a process answers a Commit without reading the journal that it shares with others",
             Self::F6 => "a service leaves the reports of its nested calls out of its reply",
             Self::F7 => "a node that restarts does not index the idempotency keys in its table",

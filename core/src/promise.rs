@@ -20,7 +20,7 @@ pub enum PromiseState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PromiseReport {
     State(PromiseState),
-    /// The member has no promise, or runs an earlier version.
+    /// The member has no promise, or does not report its state.
     Absent,
     /// The branch belongs to another request under the id (R12).
     OtherRequest,
@@ -58,9 +58,8 @@ impl PromiseReports {
             .any(|report| *report == PromiseReport::State(PromiseState::Committed))
     }
 
-    /// Whether the reports prove that none of `members` has committed. `inquired` are the members that have
-    /// inquired about the transaction.
-    pub(crate) fn exclude_commit(&self, members: &Members, inquired: &Members) -> bool {
+    /// Whether the reports prove that none of `members` has committed.
+    pub(crate) fn exclude_commit(&self, members: &Members) -> bool {
         // The lost cluster may have committed the other request, and a record of this one would keep that
         // request's members in doubt.
         if self
@@ -70,14 +69,7 @@ impl PromiseReports {
         {
             return false;
         }
-        members.iter().all(|member| match self.0.get(member) {
-            Some(PromiseReport::State(state)) => *state == PromiseState::InDoubt,
-            // A participant of an earlier version is a single process, so its inquiry proves that it has not
-            // committed.
-            Some(PromiseReport::Absent) => inquired.contains(member),
-            // The member has no vote on this request. An inquiry would prove nothing: another of its
-            // processes may have committed.
-            None | Some(PromiseReport::OtherRequest) => false,
-        })
+        let in_doubt = PromiseReport::State(PromiseState::InDoubt);
+        members.iter().all(|member| self.0.get(member) == Some(&in_doubt))
     }
 }

@@ -101,20 +101,54 @@ const BUSY: &str = "busy:";
 pub(crate) struct ProtocolReason(Cause, &'static str);
 
 pub(crate) const ABORTED: ProtocolReason = ProtocolReason(Cause::Ended, "the transaction is aborted");
-pub(crate) const NEVER_SAW: ProtocolReason = ProtocolReason(Cause::WorkLost, "this participant never saw its operation");
-pub(crate) const TOO_LATE: ProtocolReason = ProtocolReason(Cause::Deadline, "the deadline passed before the participant could promise");
-pub(crate) const EXPIRED: ProtocolReason =
-    ProtocolReason(Cause::Deadline, "the deadline passed before the commit was requested, or the participant shut down");
-pub(crate) const SUPERSEDED: ProtocolReason = ProtocolReason(Cause::Ended, "this participant has already promised or finished the transaction");
-pub(crate) const PROMISE_LOST: ProtocolReason = ProtocolReason(Cause::WorkLost, "the participant's database no longer has the promise");
-const CLOSED: ProtocolReason = ProtocolReason(Cause::Ended, "the transaction is closed: its outcome may be forgotten");
-pub(crate) const OTHER_WORK: ProtocolReason =
-    ProtocolReason(Cause::WorkLost, "the vote was requested without a receipt of exactly the calls that this participant holds");
-pub(crate) const UNFINISHED: ProtocolReason = ProtocolReason(Cause::WorkLost, "an operation was still running when the commit was requested");
-pub(crate) const OTHER_REQUEST: ProtocolReason = ProtocolReason(Cause::OtherRequest, "the transaction id belongs to another request");
+pub(crate) const NEVER_SAW: ProtocolReason =
+    ProtocolReason(Cause::WorkLost, "this participant never saw its operation");
+pub(crate) const TOO_LATE: ProtocolReason = ProtocolReason(
+    Cause::Deadline,
+    "the deadline passed before the participant could promise",
+);
+pub(crate) const EXPIRED: ProtocolReason = ProtocolReason(
+    Cause::Deadline,
+    "the deadline passed before the commit was requested, or the participant shut down",
+);
+pub(crate) const SUPERSEDED: ProtocolReason = ProtocolReason(
+    Cause::Ended,
+    "this participant has already promised or finished the transaction",
+);
+pub(crate) const PROMISE_LOST: ProtocolReason = ProtocolReason(
+    Cause::WorkLost,
+    "the participant's database no longer has the promise",
+);
+const CLOSED: ProtocolReason = ProtocolReason(
+    Cause::Ended,
+    "the transaction is closed: its outcome may be forgotten",
+);
+pub(crate) const OTHER_WORK: ProtocolReason = ProtocolReason(
+    Cause::WorkLost,
+    "the vote was requested without a receipt of exactly the calls that this participant holds",
+);
+pub(crate) const UNFINISHED: ProtocolReason = ProtocolReason(
+    Cause::WorkLost,
+    "an operation was still running when the commit was requested",
+);
+pub(crate) const OTHER_REQUEST: ProtocolReason = ProtocolReason(
+    Cause::OtherRequest,
+    "the transaction id belongs to another request",
+);
 
 /// Stored records may have these texts without a cause, so the texts never change.
-const STORED_WITHOUT_CAUSE: [ProtocolReason; 10] = [ABORTED, NEVER_SAW, TOO_LATE, EXPIRED, SUPERSEDED, PROMISE_LOST, CLOSED, OTHER_WORK, UNFINISHED, OTHER_REQUEST];
+const STORED_WITHOUT_CAUSE: [ProtocolReason; 10] = [
+    ABORTED,
+    NEVER_SAW,
+    TOO_LATE,
+    EXPIRED,
+    SUPERSEDED,
+    PROMISE_LOST,
+    CLOSED,
+    OTHER_WORK,
+    UNFINISHED,
+    OTHER_REQUEST,
+];
 
 impl Reason {
     /// Longer texts are cut, in characters.
@@ -282,7 +316,11 @@ mod tests {
             ("malformed operation: expected a number", Refused, NotUnderstood),
             ("this participant never saw its operation", Refused, WorkLost),
             ("the transaction is aborted", Refused, Ended),
-            ("the transaction id belongs to another request", Refused, OtherRequest),
+            (
+                "the transaction id belongs to another request",
+                Refused,
+                OtherRequest,
+            ),
         ] {
             assert_eq!(Reason::from(text).cause(), of_service, "{text}");
             assert_eq!(Reason::of_record(text.to_owned()).cause(), of_record, "{text}");

@@ -51,14 +51,13 @@ tests:
             exp_annotations:
               summary: Messages wait at a, because the broker is unavailable or a queue is full.
               action: Its log has the reason.
-  # Certificates for three days: one is due for renewal, and one is not. A node of an earlier version does not report it.
+  # Certificates for three days: one is due for renewal, and one is not.
   - interval: 1m
     input_series:
       - {series: 'unanimo_coordinator_certificate_remaining_seconds{instance="fresh"}', values: 172800x10}
       - {series: 'unanimo_coordinator_certificate_renewal_seconds{instance="fresh"}', values: 86400x10}
       - {series: 'unanimo_coordinator_certificate_remaining_seconds{instance="due"}', values: 86400x10}
       - {series: 'unanimo_coordinator_certificate_renewal_seconds{instance="due"}', values: 0+0x10}
-      - {series: 'unanimo_coordinator_certificate_remaining_seconds{instance="earlier"}', values: 172800x10}
     alert_rule_test:
       - alertname: UnanimoCertificateExpires
         eval_time: 5m
@@ -66,12 +65,8 @@ tests:
           - exp_labels: {severity: warning, instance: due}
             exp_annotations:
               summary: The certificate of due expires in 1d 0h 0m 0s.
-              action: &renew >-
+              action: >-
                 Renew it, for example with `unanimo cert node ID --replace` or `unanimo cert participant NAME --replace`. No restart is needed.
-          - exp_labels: {severity: warning, instance: earlier}
-            exp_annotations:
-              summary: The certificate of earlier expires in 2d 0h 0m 0s.
-              action: *renew
   # Messages wait for an operator.
   - interval: 1m
     input_series:

@@ -188,7 +188,7 @@ groups:
           summary: "Keys that wait behind a message that the consumer {{ $labels.consumer }} cannot handle: {{ $value }}."
           action: "`unanimo messages list` names them: see \"Commands\" in docs/reference/messages.md."
       - alert: UnanimoCertificateExpires
-        # A certificate valid for under 90 days is due for renewal in its last third. Earlier versions lack the renewal metric.
+        # A certificate valid for under 90 days is due for renewal in its last third.
         expr: >-
           unanimo_coordinator_certificate_remaining_seconds < 30 * 86400
           unless unanimo_coordinator_certificate_renewal_seconds > 0 or

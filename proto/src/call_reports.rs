@@ -83,8 +83,8 @@ impl ErrorStatus {
     }
 }
 
-/// The call that a report is about, if it names one, or the report's defect.
-type Noted = Result<Option<CallNumber>, String>;
+/// The call that a report is about, or the report's defect.
+type Noted = Result<CallNumber, String>;
 
 /// The errors of a reply, and of the nested calls that an SDK has reported in it.
 struct Statuses<'a> {
@@ -106,8 +106,8 @@ impl<'a> Statuses<'a> {
     }
 
     /// The error of the innermost reply that has carried a report about this call.
-    fn error_of(&self, call: Option<&CallNumber>) -> Option<&ErrorStatus> {
-        let parts = call.map_or(&[][..], CallNumber::parts);
+    fn error_of(&self, call: &CallNumber) -> Option<&ErrorStatus> {
+        let parts = call.parts();
         let mut around = (1..=parts.len()).rev().map(|length| &parts[..length]);
         around.find_map(|outer| self.nested.get(outer)).or(self.own)
     }
@@ -148,9 +148,7 @@ impl CallReports {
             return;
         };
         let reason = Reason::new(error.cause, format!("call {call} ended with {}", error.text));
-        // A report without a number may be about this call.
-        let is_of_call =
-            |report: &BranchReport| report.work.as_ref().is_none_or(|work| work.call.is_within(call));
+        let is_of_call = |report: &BranchReport| report.work.call.is_within(call);
         let has_ticket = self.tickets.iter().any(|report| report.call.is_within(call));
         match has_ticket || self.work.iter().any(is_of_call) {
             true => self.note_doom(Doom::InCall {
@@ -204,7 +202,7 @@ impl CallReports {
                 _ => self.note_branch(call, report, &statuses),
             };
             match noted {
-                Ok(call) => named.extend(call),
+                Ok(call) => _ = named.insert(call),
                 Err(error) => problem = problem.or(Some(error)),
             }
         }
@@ -229,7 +227,7 @@ impl CallReports {
 
     fn parse_status(&self, call: Option<&CallNumber>, report: &str) -> Result<StatusReport, String> {
         let report = StatusReport::from_wire(report).map_err(|error| error.to_string())?;
-        self.check_subject(&report.cluster, report.transaction, Some(&report.call), call)?;
+        self.check_subject(&report.cluster, report.transaction, &report.call, call)?;
         Ok(report)
     }
 
@@ -264,13 +262,8 @@ impl CallReports {
 
     fn note_ticket(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
         let report = TicketReport::from_wire(report).map_err(|error| error.to_string())?;
-        self.check_subject(
-            &report.cluster,
-            report.ticket.transaction(),
-            Some(&report.call),
-            call,
-        )?;
-        if let Some(error) = statuses.error_of(Some(&report.call)) {
+        self.check_subject(&report.cluster, report.ticket.transaction(), &report.call, call)?;
+        if let Some(error) = statuses.error_of(&report.call) {
             self.note_doom(Doom::Failed {
                 participant: report.participant.clone(),
                 status: error.text.clone(),
@@ -280,7 +273,7 @@ impl CallReports {
         let named = report.call.clone();
         self.add_ticket(report);
         self.explain_own_lock();
-        Ok(Some(named))
+        Ok(named)
     }
 
     fn add_ticket(&mut self, report: TicketReport) {
@@ -304,9 +297,9 @@ impl CallReports {
     }
 
     fn note_summary(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
-        let implied = |call: &CallNumber| statuses.error_of(Some(call)).map(|error| error.cause);
+        let implied = |call: &CallNumber| statuses.error_of(call).map(|error| error.cause);
         let summary = CallSummary::from_wire(report, implied).map_err(|error| error.to_string())?;
-        self.check_subject(&summary.cluster, summary.transaction, Some(&summary.call), call)?;
+        self.check_subject(&summary.cluster, summary.transaction, &summary.call, call)?;
         match summary.finding {
             Finding::Nothing => {}
             Finding::Setback(reason) => self.note_setback(reason),
@@ -317,37 +310,26 @@ impl CallReports {
             }),
         }
         self.explain_own_lock();
-        Ok(Some(summary.call))
+        Ok(summary.call)
     }
 
     fn note_branch(&mut self, call: Option<&CallNumber>, report: &str, statuses: &Statuses<'_>) -> Noted {
         let report = BranchReport::from_wire(report).map_err(|error| error.to_string())?;
-        let named = report.work.as_ref().map(|work| &work.call);
-        self.check_subject(&report.cluster, report.transaction, named, call)?;
+        let named = report.work.call.clone();
+        self.check_subject(&report.cluster, report.transaction, &named, call)?;
         let participant = report.participant.clone();
         let known = self.generations.get(&participant);
-        let doom = match (report.state, call, statuses.error_of(named)) {
+        let doom = match report.state {
             // Joined work is kept only in memory, so a new generation has lost it.
             _ if known.is_some_and(|known| *known != report.generation) => {
                 Some(Doom::Restarted { participant })
             }
-            (BranchState::Untouched, ..) => None,
-            (BranchState::Refused, ..) => Some(Doom::Refused {
+            BranchState::Untouched => None,
+            BranchState::Refused => Some(Doom::Refused {
                 participant,
                 reason: Reason::failed("it failed or its outcome is unknown, and the reply names no cause"),
             }),
-            // No receipt would tell the work of two runs of the calling handler apart.
-            (BranchState::Joined, Some(call), _) if named.is_none() && call.parts().len() > 1 => {
-                let text = format!(
-                    "{participant} has joined a nested call without its number: upgrade its library, and let \
-                     proxies pass the header unanimo-call"
-                );
-                Some(Doom::InCall {
-                    call: call.clone(),
-                    reason: Reason::failed(text),
-                })
-            }
-            (BranchState::Joined, _, error) => error.map(|error| Doom::Failed {
+            BranchState::Joined => statuses.error_of(&named).map(|error| Doom::Failed {
                 participant,
                 status: error.text.clone(),
                 cause: error.cause,
@@ -356,7 +338,6 @@ impl CallReports {
         if let Some(doom) = doom {
             self.note_doom(doom);
         }
-        let named = named.cloned();
         if report.state != BranchState::Untouched {
             self.generations
                 .insert(report.participant.clone(), report.generation);
@@ -370,7 +351,7 @@ impl CallReports {
         &self,
         cluster: &ClusterId,
         transaction: TransactionId,
-        named: Option<&CallNumber>,
+        named: &CallNumber,
         call: Option<&CallNumber>,
     ) -> Result<(), String> {
         if (cluster, transaction) != (&self.cluster, self.transaction) {
@@ -378,8 +359,8 @@ impl CallReports {
                 "the report names transaction {transaction} of cluster {cluster}"
             ));
         }
-        match named.zip(call) {
-            Some((named, call)) if !named.is_within(call) => {
+        match call {
+            Some(call) if !named.is_within(call) => {
                 Err(format!("the report names call {named} instead of {call}"))
             }
             Some(_) | None => Ok(()),
@@ -420,15 +401,15 @@ impl CallReports {
             .collect()
     }
 
-    /// What each member must hold. A member has no receipt if its calls had no numbers.
+    /// What each member must hold.
     pub fn receipts(&self) -> Receipts {
         let mut receipts = Receipts::new();
-        for report in &self.work {
-            if let Some(work) = report.work.as_ref().filter(|work| work.operations > 0) {
-                let receipt = receipts.entry(report.participant.clone());
-                let receipt = receipt.or_insert_with(|| Receipt::new(report.generation));
-                receipt.calls.insert(work.call.clone(), work.operations);
-            }
+        for report in self.work.iter().filter(|report| report.work.operations > 0) {
+            let receipt = receipts.entry(report.participant.clone());
+            let receipt = receipt.or_insert_with(|| Receipt::new(report.generation));
+            receipt
+                .calls
+                .insert(report.work.call.clone(), report.work.operations);
         }
         receipts
     }
@@ -516,9 +497,8 @@ impl CallReports {
     /// The value of `unanimo-branch` for the reply to `call`, whose handler has made the calls that are noted
     /// here. `own` are the reports on the service's own branches, none if it is no participant.
     ///
-    /// All reports are in one value, because some libraries return only the first of several. It is empty if
-    /// a service that is no participant got a call without a number, which then counts as unreported.
-    pub fn to_reply(&self, call: Option<&CallNumber>, own: &[BranchReport]) -> String {
+    /// All reports are in one value, because some libraries return only the first of several.
+    pub fn to_reply(&self, call: &CallNumber, own: &[BranchReport]) -> String {
         let nested = if mutants::is_on(Mutant::F6) {
             &[][..]
         } else {
@@ -531,17 +511,6 @@ impl CallReports {
         {
             reports.retain(|report| report.state != BranchState::Untouched);
         }
-        // A caller that does not number its calls reads no summary.
-        let Some(call) = call else {
-            for report in reports.iter_mut().filter(|_| self.doom.is_some()) {
-                report.state = BranchState::Refused;
-            }
-            return reports
-                .iter()
-                .map(BranchReport::to_wire)
-                .collect::<Vec<_>>()
-                .join(",");
-        };
         let (mut values, excess) = within_limit(call, &reports, &self.tickets);
         let setback = self
             .setback
@@ -624,10 +593,10 @@ mod tests {
             participant: participant.parse().unwrap(),
             generation: Generation(1),
             state,
-            work: call.parse().ok().map(|call| CallWork {
-                call,
+            work: CallWork {
+                call: call.parse().unwrap(),
                 operations: u32::from(state == BranchState::Joined),
-            }),
+            },
         }
     }
 
@@ -646,7 +615,7 @@ mod tests {
     /// What a node learns from the reply to call 3, whose handler is no participant.
     fn passed_on(handler: &CallReports) -> CallReports {
         let mut initiator = new();
-        let reply = handler.to_reply(Some(&CallNumber::new(3)), &[]);
+        let reply = handler.to_reply(&CallNumber::new(3), &[]);
         assert!(reply.len() < 14 * 1024 && reply.is_ascii(), "{reply}");
         initiator.note_values([reply.as_str()]).unwrap();
         initiator
@@ -687,7 +656,6 @@ mod tests {
             (502, String::new(), Some(Busy), None),
             (404, String::new(), Some(Failed), None),
             (200, joined("a", "3.2"), Some(Failed), None),
-            (200, joined("a", ""), Some(Failed), None),
             (
                 200,
                 format!("{},4;later;form", joined("a", "3.1")),

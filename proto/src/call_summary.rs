@@ -1,4 +1,4 @@
-//! The third form of a report in `unanimo-branch`, which is about a call and not about a branch.
+//! Form 3 of a report in `unanimo-branch`, which is about a call and not about a branch.
 //!
 //! ```text
 //! 3;shop;019aa5e2-…;seats;busy;refused;4.1;the%20row%20is%20locked;;5be2c7a1900d4f62

@@ -4,19 +4,17 @@
 //! request   unanimo-context: 1;shop;019aa5e2-…;1763712005000;4870;9f1c2ab4d0e35a77
 //!                            version;cluster;transaction;deadline;remaining_ms;tag
 //! request   unanimo-call:    4
-//!                            the call's number, unique in the transaction; absent below level 6
+//!                            the call's number, unique in the transaction
 //! request   unanimo-path:    orders,stock
 //!                            the participants whose handlers wait for this call; absent if there are none
 //! reply     unanimo-branch:  2;shop;019aa5e2-…;seats;3;joined;4;1;5be2c7a1900d4f62
 //!                            version;cluster;transaction;participant;generation;state;call;operations;tag
-//!                            for a call without a number: version 1, without call and operations
 //! reply     unanimo-hold-ms: 300000
 //!                            only if the participant holds work for a shorter time than remaining_ms
 //! ```
 //!
-//! The number has a header of its own, so that a service that does not know it can still take part. A reply
-//! may have several reports, in several headers or separated by commas. [`CallReports`](crate::CallReports)
-//! reads them, and also a third form, which summarises a call.
+//! A reply may have several reports, in several headers or separated by commas.
+//! [`CallReports`](crate::CallReports) reads them, and also the forms that are about calls and tickets.
 //!
 //! The tag is a checksum, the first eight bytes of a SHA-256 over the other fields. It detects corruption,
 //! truncation and manual edits. It is not a signature: computing it needs no key. TLS and the services' own
@@ -47,10 +45,10 @@ pub const BRANCH_KEY: &str = "unanimo-branch";
 /// it is shorter than the transaction's remaining time.
 pub const JOIN_LIMIT_KEY: &str = "unanimo-hold-ms";
 
-/// Format version of the context, and of the report on a call without a number.
+/// Format version of the context.
 const VERSION: &str = "1";
-/// Format version of the report on a numbered call.
-const NUMBERED_VERSION: &str = "2";
+/// Format version of the report on a branch.
+const REPORT_VERSION: &str = "2";
 /// Maximum length of a value. Valid ones are shorter: the longest is a summary with a text and a refusal.
 const MAX_VALUE_BYTES: usize = 4096;
 
@@ -80,11 +78,11 @@ pub struct BranchReport {
     pub generation: Generation,
     /// The state of the branch after the call.
     pub state: BranchState,
-    /// None if the call had no number.
-    pub work: Option<CallWork>,
+    /// What the call has added to the branch.
+    pub work: CallWork,
 }
 
-/// What a numbered call has added to a branch.
+/// What a call has added to a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallWork {
     /// The number of the call.
@@ -108,7 +106,7 @@ pub enum BranchState {
 /// the transaction. An invalid report leaves the effect of its call unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum BadContext {
-    /// The metadata value is repeated, or not ASCII.
+    /// The metadata value is missing, repeated, or not ASCII.
     #[error("{key} must be given once, in ASCII")]
     Unreadable {
         /// The key of the metadata.
@@ -206,14 +204,14 @@ impl Context {
     pub fn take_from(
         headers: &mut HeaderMap,
         ours: &ClusterId,
-    ) -> Result<Option<(Self, Option<CallNumber>)>, BadContext> {
+    ) -> Result<Option<(Self, CallNumber)>, BadContext> {
         let Some(context) = single_value(headers, CONTEXT_KEY)? else {
             return Ok(None);
         };
         let context = Self::from_wire(context, ours)?;
         let (key, field) = (CALL_KEY, "number");
-        let call = single_value(headers, key)?.map(str::parse).transpose();
-        let call = call.map_err(|_| BadContext::Malformed { key, field })?;
+        let call = single_value(headers, key)?.ok_or(BadContext::Unreadable { key })?;
+        let call = call.parse().map_err(|_| BadContext::Malformed { key, field })?;
         headers.remove(CONTEXT_KEY);
         headers.remove(CALL_KEY);
         Ok(Some((context, call)))
@@ -262,22 +260,18 @@ impl Context {
 impl BranchReport {
     /// Encodes the report as a gRPC metadata value.
     pub fn to_wire(&self) -> String {
-        let (transaction, generation) = (self.transaction.to_string(), self.generation.0.to_string());
-        let fields = [
-            self.cluster.as_str(),
-            &transaction,
-            self.participant.as_str(),
-            &generation,
-            self.state.as_str(),
-        ];
-        let Some(work) = &self.work else {
-            return seal(BRANCH_KEY, VERSION, &fields);
-        };
-        let (call, operations) = (work.call.to_string(), work.operations.to_string());
         seal(
             BRANCH_KEY,
-            NUMBERED_VERSION,
-            &[&fields[..], &[&call, &operations]].concat(),
+            REPORT_VERSION,
+            &[
+                self.cluster.as_str(),
+                &self.transaction.to_string(),
+                self.participant.as_str(),
+                &self.generation.0.to_string(),
+                self.state.as_str(),
+                &self.work.call.to_string(),
+                &self.work.operations.to_string(),
+            ],
         )
     }
 
@@ -293,17 +287,15 @@ impl BranchReport {
     pub fn from_wire(text: &str) -> Result<Self, BadContext> {
         let key = BRANCH_KEY;
         let malformed = |field| BadContext::Malformed { key, field };
-        let (fields, work) = if text.split(';').next() == Some(NUMBERED_VERSION) {
-            let [fields @ .., call, operations] = open::<7>(key, NUMBERED_VERSION, text)?;
-            let work = CallWork {
-                call: call.parse().map_err(|_| malformed("call"))?,
-                operations: operations.parse().map_err(|_| malformed("operations"))?,
-            };
-            (fields, Some(work))
-        } else {
-            (open(key, VERSION, text)?, None)
-        };
-        let [cluster, transaction, participant, generation, state] = fields;
+        let [
+            cluster,
+            transaction,
+            participant,
+            generation,
+            state,
+            call,
+            operations,
+        ] = open(key, REPORT_VERSION, text)?;
         let generation = generation.parse().map_err(|_| malformed("generation"))?;
         Ok(Self {
             cluster: cluster.parse().map_err(|_| malformed("cluster"))?,
@@ -311,7 +303,10 @@ impl BranchReport {
             participant: participant.parse().map_err(|_| malformed("participant"))?,
             generation: Generation(generation),
             state: BranchState::parse(state).ok_or_else(|| malformed("state"))?,
-            work,
+            work: CallWork {
+                call: call.parse().map_err(|_| malformed("call"))?,
+                operations: operations.parse().map_err(|_| malformed("operations"))?,
+            },
         })
     }
 }
@@ -422,24 +417,22 @@ mod tests {
             participant: "seats".parse().unwrap(),
             generation: Generation(3),
             state: BranchState::Joined,
-            work: Some(CallWork {
+            work: CallWork {
                 call: "4.1".parse().unwrap(),
                 operations: 2,
-            }),
+            },
         }
     }
 
-    /// Clients that do not number their calls read only this form.
     #[test]
-    fn the_report_on_a_call_without_a_number_has_version_1() {
-        let report = BranchReport {
-            work: None,
-            ..report()
-        };
-        let wire = report.to_wire();
-        let expected = format!("1;shop;{};seats;3;joined", report.transaction);
-        assert_eq!(wire.rsplit_once(';').unwrap().0, expected);
-        assert_eq!(BranchReport::from_wire(&wire), Ok(report));
+    fn a_call_or_a_report_without_a_number_is_refused() {
+        let (mut headers, context) = (HeaderMap::new(), context());
+        headers.insert(CONTEXT_KEY, context.to_wire().parse().unwrap());
+        let taken = Context::take_from(&mut headers, &context.cluster);
+        assert_eq!(taken, Err(BadContext::Unreadable { key: CALL_KEY }));
+        let fields = ["shop", &context.transaction.to_string(), "seats", "3", "joined"];
+        let report = BranchReport::from_wire(&seal(BRANCH_KEY, "1", &fields));
+        assert!(matches!(report, Err(BadContext::OtherForm { .. })), "{report:?}");
     }
 
     #[test]

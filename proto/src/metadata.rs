@@ -13,7 +13,7 @@ pub fn add_version(metadata: &mut MetadataMap) {
     metadata.insert(VERSION, MetadataValue::from_static(env!("CARGO_PKG_VERSION")));
 }
 
-/// The version in a registration; none if the participant uses an earlier version or another library.
+/// The version in a registration; none if the participant uses another library.
 pub fn version_in(metadata: &MetadataMap) -> Option<&str> {
     let version = metadata.get(VERSION)?.to_str().ok()?;
     Some(version).filter(|version| version.len() <= MAX_BYTES)

@@ -22,8 +22,8 @@ use unanimo_core::{
 };
 
 use crate::convert::outputs::{
-    initiator_vote_from_wire, initiator_vote_to_wire, reason_of_parts, results_from_wire, results_to_wire,
-    cause_to_wire, value_to_wire,
+    cause_to_wire, initiator_vote_from_wire, initiator_vote_to_wire, reason_of_parts, results_from_wire,
+    results_to_wire, value_to_wire,
 };
 use crate::convert::{
     addresses_to_wire, decode_names, encode_keys, encode_members, hash_from_wire, hash_to_wire,

@@ -60,9 +60,10 @@ impl Coordinator for UndecidedCoordinator {
 
     async fn report_waits(
         &self,
-        _: Request<v1::ReportWaitsRequest>,
+        request: Request<v1::ReportWaitsRequest>,
     ) -> Result<Response<v1::ReportWaitsReply>, Status> {
-        Err(Status::unimplemented(""))
+        let (cluster, victims) = (request.into_inner().cluster, Vec::new());
+        Ok(Response::new(v1::ReportWaitsReply { cluster, victims }))
     }
 
     async fn inquire(

@@ -11,8 +11,6 @@ use http::{HeaderMap, HeaderValue, Response};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tonic::Status;
-use unanimo_core::mutants::{self, Mutant};
-use unanimo_core::table::Level;
 use unanimo_core::{CallNumber, ParticipantId, Reason, TransactionId, error_chain};
 use unanimo_proto::{
     BadContext, BranchReport, CALL_KEY, CONTEXT_KEY, CallReports, Context, Doom, JOIN_LIMIT_KEY, PATH_KEY,
@@ -35,12 +33,11 @@ pub struct Calls {
 
 enum Caller {
     Initiator {
-        level: Level,
         warnings: Arc<Warnings>,
     },
     Handler {
         /// The call that the handler answers.
-        call: Option<CallNumber>,
+        call: CallNumber,
         /// The participants whose handlers wait for that call.
         path: Vec<ParticipantId>,
     },
@@ -65,12 +62,12 @@ struct JoinLimit {
 }
 
 impl Calls {
-    pub(super) fn of_initiator(context: Context, level: Level, warnings: Arc<Warnings>) -> Arc<Self> {
-        Self::new(context, Caller::Initiator { level, warnings })
+    pub(super) fn of_initiator(context: Context, warnings: Arc<Warnings>) -> Arc<Self> {
+        Self::new(context, Caller::Initiator { warnings })
     }
 
     /// The calls of the handler of `call`, which has just arrived with this context and path.
-    pub fn of_handler(context: Context, call: Option<CallNumber>, path: Vec<ParticipantId>) -> Arc<Self> {
+    pub fn of_handler(context: Context, call: CallNumber, path: Vec<ParticipantId>) -> Arc<Self> {
         Self::new(context, Caller::Handler { call, path })
     }
 
@@ -168,14 +165,8 @@ impl Calls {
         drop(progress);
 
         headers.insert(CONTEXT_KEY, header_value(context.to_wire()));
-        headers.remove(CALL_KEY);
         headers.remove(PATH_KEY);
-        // Below this level a leader may drop the receipts, and a participant that holds numbered calls would
-        // vote No.
-        let is_too_old = matches!(self.caller, Caller::Initiator { level, .. } if level < Level::RECEIPTS);
-        if !is_too_old && !mutants::is_on(Mutant::F4) {
-            headers.insert(CALL_KEY, header_value(number.to_string()));
-        }
+        headers.insert(CALL_KEY, header_value(number.to_string()));
         let path: Vec<_> = self
             .path()
             .iter()
@@ -209,26 +200,14 @@ impl Calls {
         if let Some(doom) = progress.reports.doom() {
             return Err(format!("the transaction can only be aborted: {doom}"));
         }
-        let (call, text) = match outer {
-            Some(outer) => match outer.nested(progress.calls_begun) {
-                Some(number) => return Ok(number),
-                None => (
-                    outer.clone(),
-                    format!(
-                        "calls nest at most {} deep; look for a cycle",
-                        CallNumber::MAX_PARTS
-                    ),
-                ),
-            },
-            // Without receipts, the calls of two runs of this handler could commit together.
-            None => (
-                CallNumber::new(0),
-                format!(
-                    "a call without {CALL_KEY} cannot make nested calls: upgrade its initiator, raise the \
-                     cluster's level, and let proxies pass the header"
-                ),
-            ),
-        };
+        if let Some(number) = outer.nested(progress.calls_begun) {
+            return Ok(number);
+        }
+        let text = format!(
+            "calls nest at most {} deep; look for a cycle",
+            CallNumber::MAX_PARTS
+        );
+        let call = outer.clone();
         let reason = Reason::failed(text.clone());
         progress.reports.note_doom(Doom::InCall { call, reason });
         Err(text)
@@ -277,12 +256,11 @@ impl CallGuard {
     /// The limit only gives an abort a better reason, because a participant that has released its work votes
     /// No. So handlers do not pass it on.
     fn note_join_limit(&self, headers: &HeaderMap) {
-        let (Caller::Initiator { warnings, .. }, Some(time)) = (&self.calls.caller, join_limit_of(headers))
+        let (Caller::Initiator { warnings }, Some(time)) = (&self.calls.caller, join_limit_of(headers))
         else {
             return;
         };
-        let is_direct =
-            |report: &BranchReport| report.work.as_ref().is_none_or(|work| work.call == self.number);
+        let is_direct = |report: &BranchReport| report.work.call == self.number;
         let Some(BranchReport { participant, .. }) = BranchReport::all_in(headers).flatten().find(is_direct)
         else {
             return;

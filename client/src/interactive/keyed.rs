@@ -151,14 +151,9 @@ impl KeyedCall {
     }
 
     async fn begin(&self) -> Result<InteractiveTransaction, CallError> {
-        let (id, level) = self.client.interactive_id(self.retries.remaining()).await?;
+        let id = self.client.interactive_id(self.retries.remaining()).await?;
         let timeout = attempt::voting_timeout(Duration::MAX, self.retries.remaining());
-        Ok(InteractiveTransaction::new(
-            self.client.clone(),
-            id,
-            level,
-            timeout,
-        ))
+        Ok(InteractiveTransaction::new(self.client.clone(), id, timeout))
     }
 
     /// Commits or aborts an attempt whose function has returned.

@@ -7,7 +7,7 @@
 //! timestamp of each by the time that it has waited, on the monotonic clock.
 //!
 //! The stock is refilled in the background before it runs out, and grows while it runs out nevertheless. A
-//! node that gives no spare ids, because it is older or near its limit, is asked for each transaction.
+//! node that gives no spare ids, because it is near its limit, is asked for each transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::Instant;
-use unanimo_core::table::Level;
 use unanimo_core::{Timestamp, TransactionId};
 use unanimo_proto::MAX_SPARE_IDS;
 use unanimo_transport::{Clock as _, SystemClock};
@@ -53,17 +52,13 @@ struct Stock {
 #[derive(Clone, Copy)]
 struct ClusterReading {
     timestamp: Timestamp,
-    level: Level,
     arrived: Instant,
     wall_clock: Timestamp,
 }
 
 impl Client {
-    /// An id for an interactive transaction, and the cluster's level.
-    pub(super) async fn interactive_id(
-        &self,
-        timeout: Duration,
-    ) -> Result<(TransactionId, Level), CallError> {
+    /// An id for an interactive transaction.
+    pub(super) async fn interactive_id(&self, timeout: Duration) -> Result<TransactionId, CallError> {
         let spare = self.spare_ids();
         if let Some(id) = spare.take() {
             if let (Some((refill, count)), Ok(runtime)) = (spare.begin_refill(), Handle::try_current()) {
@@ -74,7 +69,7 @@ impl Client {
         let refill = spare.begin_refill();
         let count = refill.as_ref().map_or(0, |(_, count)| *count);
         let issued = self.ids_from_cluster(count, timeout).await?;
-        let own = (issued.first, issued.level);
+        let own = issued.first;
         spare.add(issued, count);
         Ok(own)
     }
@@ -97,9 +92,9 @@ impl SpareIds {
         self.lock().ids.clear();
     }
 
-    fn take(&self) -> Option<(TransactionId, Level)> {
+    fn take(&self) -> Option<TransactionId> {
         let mut stock = self.lock();
-        let Some((timestamp, level)) = stock.latest.and_then(ClusterReading::extrapolate) else {
+        let Some(timestamp) = stock.latest.and_then(ClusterReading::extrapolate) else {
             *stock = Stock::default();
             return None;
         };
@@ -107,7 +102,7 @@ impl SpareIds {
             stock.refill_size = (2 * stock.refill_size).min(MAX_SPARE_IDS);
             return None;
         };
-        Some((TransactionId::new(timestamp, id.as_u128()), level))
+        Some(TransactionId::new(timestamp, id.as_u128()))
     }
 
     /// The right to ask for spare ids, and their number. None if enough are left, or another call asks.
@@ -129,7 +124,6 @@ impl SpareIds {
         stock.ids.extend(issued.spare);
         stock.latest = Some(ClusterReading {
             timestamp: issued.first.timestamp(),
-            level: issued.level,
             arrived: Instant::now(),
             wall_clock: SystemClock.now(),
         });
@@ -141,10 +135,10 @@ impl SpareIds {
 }
 
 impl ClusterReading {
-    /// The timestamp of a new id, and the level. None if the reading is out of date.
-    fn extrapolate(self) -> Option<(Timestamp, Level)> {
+    /// The timestamp of a new id. None if the reading is out of date.
+    fn extrapolate(self) -> Option<Timestamp> {
         let (age, wall_age) = (self.arrived.elapsed(), SystemClock.now().since(self.wall_clock));
         let is_current = age < LIFETIME && age.abs_diff(wall_age) <= CLOCK_TOLERANCE;
-        is_current.then(|| (self.timestamp.after(age), self.level))
+        is_current.then(|| self.timestamp.after(age))
     }
 }

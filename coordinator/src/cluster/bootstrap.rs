@@ -233,7 +233,7 @@ impl Bootstrap {
                 PeerReply::Failed(PeerError::OtherNode {
                     address,
                     expected,
-                    process: Some(process),
+                    process,
                     ..
                 }) if *process == self.local.process => {
                     return Err(BootstrapError::WrongAddress {

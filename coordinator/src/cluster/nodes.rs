@@ -276,7 +276,7 @@ impl ClusterNodes {
         let former = PeerNode::new(node, listed.as_str(), &*self.connector)?;
         let term = self.replica.status().term;
         if let Ok(former) = self.status_within(&former, SILENCE_TIMEOUT).await
-            && (former.process.is_none() || former.process != answer.process)
+            && former.process != answer.process
         {
             // A supervisor may have restarted the node without its folder. The moved node is no copy then,
             // and must not exit.

@@ -137,7 +137,7 @@ impl OwnAddress {
         // A copy lacks the entries that the member acknowledged after the copy was made, so the process with
         // the shorter log is not the original.
         let is_ahead = Some(answer.status.last_log_index) >= replica.status().last_log;
-        let is_original = agrees && is_ahead && answer.process != Some(self.local().process);
+        let is_original = agrees && is_ahead && answer.process != self.local().process;
         (is_original && !replica.has_live_leader()).then(|| listed.clone())
     }
 

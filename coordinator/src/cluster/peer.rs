@@ -26,8 +26,8 @@ pub(super) struct PeerNode {
 
 pub(super) struct Answer {
     pub(super) status: GetStatusReply,
-    /// None if the node's version does not send [`PROCESS`].
-    pub(super) process: Option<u64>,
+    /// The value of [`PROCESS`].
+    pub(super) process: u64,
 }
 
 /// Why the expected node is not at an address.
@@ -58,9 +58,8 @@ pub enum PeerError {
         expected: NodeId,
         /// The node that replies.
         found: NodeId,
-        /// The random number that identifies the replying process; None if the node's version does not send
-        /// it.
-        process: Option<u64>,
+        /// The random number that identifies the replying process.
+        process: u64,
     },
 }
 
@@ -101,6 +100,8 @@ impl PeerNode {
         };
         let process = reply.metadata().get(PROCESS);
         let process = process.and_then(|name| name.to_str().ok()?.parse().ok());
+        let process =
+            process.ok_or_else(|| no_answer(format!("its status lacks {PROCESS}: upgrade the node")))?;
         let status = reply.into_inner();
         if status.node != self.node.0 {
             return Err(PeerError::OtherNode {

@@ -26,11 +26,6 @@ const PROTECTIONS: &[(Level, &str)] = &[
     (Level::AUDIT, "revoking certificates"),
     (Level::OWNERSHIP, "idempotency keys that belong to clients"),
     (Level::RECOVERY, "accepting the participants of a lost cluster"),
-    (Level::APPLIED, "answers that wait until a commit can be read"),
-    (
-        Level::RECEIPTS,
-        "interactive transactions that withstand repeated calls",
-    ),
     (Level::PINNING, "clients that notice a restored cluster"),
 ];
 

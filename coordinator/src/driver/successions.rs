@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use unanimo_core::succession::{Obstacle, Succession, would_replace};
-use unanimo_core::table::{Level, RegistryEntry};
+use unanimo_core::table::RegistryEntry;
 use unanimo_core::{Generation, ParticipantId};
 
 use super::{Driver, DriverError, SettingError};
@@ -38,8 +38,7 @@ impl Driver {
         offered: &RegistryEntry,
     ) -> Result<(), DriverError> {
         let known = self.shared.table.registration(participant)?;
-        let known = known.filter(|known| would_replace(known.witness, offered.witness));
-        let Some(known) = known.filter(|_| self.shared.level() >= Level::SUCCESSION) else {
+        let Some(known) = known.filter(|known| would_replace(known.witness, offered.witness)) else {
             return Ok(());
         };
         let probes = self

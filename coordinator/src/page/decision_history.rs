@@ -39,10 +39,7 @@ impl DecisionHistory {
         let intervals = self.samples.iter().map(|(from_unix_ms, by_node)| {
             let all = |field: fn(&DecisionSample) -> u64| by_node.values().map(field);
             let seconds = all(|sample| sample.seconds.into()).max().unwrap_or_default();
-            let led = all(|sample| match sample.led_ms {
-                0 => u64::from(sample.seconds) * 1000,
-                led_ms => led_ms.into(),
-            });
+            let led = all(|sample| sample.led_ms.into());
             json!({
                 "from_unix_ms": from_unix_ms,
                 "seconds": seconds,

@@ -45,8 +45,7 @@ pub(super) fn set_origin(metadata: &mut MetadataMap, origin: Option<&str>) {
     }
 }
 
-/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller. Nodes of
-/// f678d421 send neither.
+/// Metadata of a forwarded call: the subject and the URI in the certificate of its caller.
 const HOLDER_KEYS: [&str; 2] = ["unanimo-caller-subject-bin", "unanimo-caller-uri-bin"];
 
 pub(super) fn set_holder(metadata: &mut MetadataMap, holder: &HolderNames) {

@@ -303,7 +303,7 @@ async fn removing_a_lost_participant_ends_its_open_transactions() {
         removed.await.map_err(|error| error.to_string())
     };
     // One process of the participant is down. The other one answers `GetBranch`, first normally and then like
-    // an earlier version that lacks the call.
+    // a participant that lacks this optional call.
     let down = format!("127.0.0.1:{}", free_port());
     lost.register_processes(&cluster, 2, &[down.as_str(), lost.address()])
         .await;

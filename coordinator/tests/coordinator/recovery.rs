@@ -367,25 +367,25 @@ async fn a_recovered_cluster_does_not_abort_possibly_committed_transactions() {
         unknown.message().contains("replaced a lost one").then_some(())
     })
     .await;
-    // Only `a` has inquired, so `c` may have committed, and the cluster must not abort.
+    // Both `a` and `c` are in doubt, so no member has committed.
+    a.change(|a| a.promise = Promise::InDoubt);
+    c.change(|c| c.promise = Promise::InDoubt);
+    eventually("an abort", async || match inquire(&a, refusing).await {
+        Answer::Undecided(_) => None,
+        answer => {
+            assert!(matches!(answer, Answer::Aborted(_)), "{answer:?}");
+            Some(())
+        }
+    })
+    .await;
+    // `c` does not report its promise's state, so it may have committed, and the cluster must not abort.
+    c.change(|c| c.promise = Promise::Unspecified);
     let asked = ReceivedMessage::prepare(unsure, None);
     eventually("several attempts to decide", async || {
         let answer = inquire(&a, unsure).await;
         assert!(matches!(answer, Answer::Undecided(_)), "{answer:?}");
         let attempts = b.received().into_iter().filter(|message| *message == asked);
         (attempts.count() >= 3).then_some(())
-    })
-    .await;
-    // Both `a` and `c` inquire, so both are in doubt and no member has committed.
-    eventually("an abort", async || {
-        inquire(&c, refusing).await;
-        match inquire(&a, refusing).await {
-            Answer::Undecided(_) => None,
-            answer => {
-                assert!(matches!(answer, Answer::Aborted(_)), "{answer:?}");
-                Some(())
-            }
-        }
     })
     .await;
 

@@ -15,8 +15,8 @@ use crate::mutants::{self, Mutant};
 use crate::reason::{ABORTED, EXPIRED, OTHER_WORK, TOO_LATE, UNFINISHED};
 use crate::{Cause, IgnoreReason, OperationId, Reason, Receipt, Timestamp, TransactionId, Vote};
 
-const MIXED: &str = "only some calls of the transaction had the header unanimo-call: a proxy drops it, or the \
-                     context was copied into another client";
+const MIXED: &str = "only some operations of the transaction have joined through a JoinLayer: join all of them \
+                     through the call's Enlistment";
 
 fn refused(reason: impl Into<Reason>) -> JoinAnswer {
     JoinAnswer::Refused {

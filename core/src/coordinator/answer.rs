@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use crate::Members;
-use crate::table::{DecisionRecord, Level};
+use crate::table::DecisionRecord;
 
 /// The longest time for which members delay the answer to an initiator.
 pub const MAX_APPLIED_WAIT: Duration = Duration::from_secs(1);
@@ -32,17 +32,6 @@ pub enum AnswerWhen {
     /// Once the decision is recorded. This saves a round trip and the members' commits, but a read after the
     /// answer may miss the effects.
     Decided,
-}
-
-impl AnswerWhen {
-    /// What a cluster at this level grants.
-    #[must_use]
-    pub fn at(self, level: Level) -> Self {
-        match level >= Level::APPLIED {
-            true => self,
-            false => Self::Decided,
-        }
-    }
 }
 
 /// How long the answer to a call may wait for members. It leaves half of the time until the call's deadline
@@ -75,12 +64,5 @@ mod tests {
         ] {
             assert_eq!(applied_wait(remaining.map(ms)), ms(wait), "{remaining:?}");
         }
-    }
-
-    #[test]
-    fn answers_wait_only_after_the_upgrade_is_finished() {
-        assert_eq!(AnswerWhen::default().at(Level::RECOVERY), AnswerWhen::Decided);
-        assert_eq!(AnswerWhen::default().at(Level::APPLIED), AnswerWhen::Applied);
-        assert_eq!(AnswerWhen::Decided.at(Level::APPLIED), AnswerWhen::Decided);
     }
 }

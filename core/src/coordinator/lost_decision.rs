@@ -32,8 +32,7 @@ pub fn may_have_lost<N: Node>(node: &N, transaction: TransactionId) -> Result<bo
     Ok(settings.is_some_and(|settings| settings.may_have_lost(transaction)))
 }
 
-/// Checks a decision before a leader proposes it. `reports` are the members' reports from their votes, and
-/// `inquired` returns the members that have inquired about the transaction.
+/// Checks a decision before a leader proposes it. `reports` are the members' reports from their votes.
 ///
 /// # Errors
 ///
@@ -42,7 +41,6 @@ pub fn check_decision<N: Node>(
     node: &N,
     proposal: &Proposal,
     reports: &PromiseReports,
-    inquired: impl FnOnce() -> Members,
 ) -> Result<(), N::Error> {
     let transaction = proposal.transaction;
     let is_voted_no = match &proposal.decision {
@@ -53,7 +51,7 @@ pub fn check_decision<N: Node>(
         return Ok(());
     }
     // `unacknowledged` contains every member that may have promised.
-    if is_voted_no && reports.exclude_commit(&proposal.unacknowledged, &inquired()) {
+    if is_voted_no && reports.exclude_commit(&proposal.unacknowledged) {
         return Ok(());
     }
     // If a decision is already recorded, the proposal is harmless: the table keeps the recorded decision.

@@ -37,23 +37,16 @@ impl Level {
     /// The cluster may replace lost ones: every leader [checks](crate::coordinator::check_decision) whether
     /// an abort could contradict their decisions.
     pub const RECOVERY: Self = Self(5);
-    /// The answer to an initiator waits until the members have applied the commit.
-    pub const APPLIED: Self = Self(6);
-    /// Clients number the calls of interactive transactions, and leaders pass their
-    /// [receipts](crate::Receipt) to the members.
-    pub const RECEIPTS: Self = Self(6);
     /// Replies name the cluster's identity, so that clients can pin it.
     pub const PINNING: Self = Self(6);
     /// A key also belongs to the [holder](super::KeyBinding::holder) of the certificate, whatever name a node
     /// gives it.
     pub const KEY_HOLDERS: Self = Self(6);
-    /// A new generation of a participant [waits](crate::succession) while the registered one runs.
-    pub const SUCCESSION: Self = Self(6);
     /// Decisions keep [results](crate::Output) and [causes](crate::Cause), and keys may have several
     /// [attempts](crate::attempt).
     pub const ANSWERS: Self = Self(6);
     /// The highest level that this version supports.
-    pub const HIGHEST: Self = Self::APPLIED;
+    pub const HIGHEST: Self = Self::ANSWERS;
 }
 
 impl fmt::Display for Level {

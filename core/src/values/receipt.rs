@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::{Generation, ParticipantId};
 
-/// The receipts of a transaction's members. A member has none if its calls were not numbered.
+/// The receipts of a transaction's members. A member has none if no call has joined an operation there.
 pub type Receipts = BTreeMap<ParticipantId, Receipt>;
 
 /// The work that has joined a branch.

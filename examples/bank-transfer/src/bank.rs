@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use unanimo_participant::{Durable, Preparation, ResourceError, ResourceManager, TransactionId};
+use unanimo_participant::{Durable, Preparation, Reason, ResourceError, ResourceManager, TransactionId};
 use unanimo_table::{Checkpointer, Table};
 
 use crate::durability::Durability;

@@ -16,7 +16,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use unanimo_core::Timestamp;
-use unanimo_participant::{Durable, LockHolder, Preparation, Reason, ResourceError, ResourceManager, TransactionId};
+use unanimo_participant::{
+    Durable, LockHolder, Preparation, Reason, ResourceError, ResourceManager, TransactionId,
+};
 
 use crate::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, busy, wait_for_cut};
 use crate::bank::{Bank, State, refused};

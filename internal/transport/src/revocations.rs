@@ -57,7 +57,7 @@ pub async fn learn(connector: &dyn Connector, nodes: &[String]) -> BTreeSet<Stri
     members
 }
 
-/// None if the node does not answer, or runs an earlier version.
+/// None if the node does not answer.
 async fn ask(connector: &dyn Connector, node: &str) -> Option<GetRevocationsReply> {
     let mut client = CoordinatorClient::new(connector.channel(node).ok()?);
     let answer = timeout(ANSWER_TIMEOUT, client.get_revocations(GetRevocationsRequest {})).await;

@@ -24,8 +24,8 @@ impl Participant {
         self.join_call(context, None, operation).await
     }
 
-    /// As [`join`](Self::join). `earlier` is what the operation's call has joined so far, if the call has a
-    /// number.
+    /// As [`join`](Self::join). `earlier` is what the operation's call has joined so far. Without it
+    /// the branch cannot recognise a repeated operation.
     pub(crate) async fn join_call(
         &self,
         context: &Context,
@@ -134,7 +134,7 @@ impl Participant {
         &self,
         transaction: TransactionId,
         state: BranchState,
-        work: Option<CallWork>,
+        work: CallWork,
     ) -> BranchReport {
         BranchReport {
             cluster: self.inner.options.cluster.clone(),

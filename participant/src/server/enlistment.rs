@@ -8,6 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tonic::Status;
 use tower::Layer as _;
 use unanimo_client::{Calls, TransactionChannel, TransactionLayer};
+use unanimo_core::mutants::{self, Mutant};
 use unanimo_core::{CallNumber, Cause, Reason};
 use unanimo_proto::{
     BranchReport, BranchState, CONTEXT_KEY, CallReports, CallWork, Context, Doom, ErrorReason, refusal,
@@ -28,14 +29,15 @@ pub struct Enlistment {
 }
 
 struct EnlistedCall {
-    number: Option<CallNumber>,
+    number: CallNumber,
     nested: Arc<Calls>,
     progress: Mutex<CallProgress>,
 }
 
 impl EnlistedCall {
-    fn work(&self, operations: u32) -> Option<CallWork> {
-        self.number.clone().map(|call| CallWork { call, operations })
+    fn work(&self, operations: u32) -> CallWork {
+        let call = self.number.clone();
+        CallWork { call, operations }
     }
 }
 
@@ -79,7 +81,7 @@ pub(super) struct CallResult {
 }
 
 impl Enlistment {
-    pub(super) fn new(context: Context, number: Option<CallNumber>, path: Vec<ParticipantId>) -> Self {
+    pub(super) fn new(context: Context, number: CallNumber, path: Vec<ParticipantId>) -> Self {
         let call = Arc::new(EnlistedCall {
             nested: Calls::of_handler(context, number.clone(), path),
             number,
@@ -127,8 +129,8 @@ impl Enlistment {
         self.call.nested.context()
     }
 
-    pub(super) fn number(&self) -> Option<&CallNumber> {
-        self.call.number.as_ref()
+    pub(super) fn number(&self) -> &CallNumber {
+        &self.call.number
     }
 
     /// A channel whose calls to other services belong to the transaction, as with
@@ -181,7 +183,10 @@ impl Enlistment {
                 return refused;
             }
         };
-        let joined = participant.join_call(&context, earlier, operation).await;
+        let is_numbered = !mutants::is_on(Mutant::F4);
+        let joined = participant
+            .join_call(&context, is_numbered.then_some(earlier), operation)
+            .await;
         let state = match &joined {
             Ok(()) => BranchState::Joined,
             Err(error) => self.note_error(participant, error),
@@ -189,13 +194,13 @@ impl Enlistment {
         let mut progress = self.lock();
         let branch = progress.at(participant);
         branch.is_joining = false;
-        branch.operations += u32::from(joined.is_ok());
+        branch.operations += u32::from(joined.is_ok() && is_numbered);
         branch.state = branch.state.max(state);
         joined
     }
 
     /// Notes that an operation is running. Returns its context, and what the call has joined before it.
-    fn begin_operation(&self, participant: &Participant) -> Result<(Context, Option<CallWork>), JoinError> {
+    fn begin_operation(&self, participant: &Participant) -> Result<(Context, CallWork), JoinError> {
         let context = self
             .call
             .nested
@@ -236,7 +241,7 @@ impl Enlistment {
     }
 
     pub(super) fn doom(&self, reason: Reason) -> Doom {
-        let call = self.number().cloned().unwrap_or_else(|| CallNumber::new(0));
+        let call = self.number().clone();
         Doom::InCall { call, reason }
     }
 

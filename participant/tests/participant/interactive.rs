@@ -10,15 +10,16 @@ use tower::{Layer, Service, ServiceExt as _, service_fn};
 use unanimo_client::{
     Client, ClientOptions, CommitError, Decision, Doom, InteractiveTransaction, SendError, TransactionLayer,
 };
-use unanimo_core::Vote;
+use unanimo_core::{CallNumber, Vote};
 use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
 use unanimo_proto::{
-    BRANCH_KEY, BranchReport, BranchState, CONTEXT_KEY, Context, ErrorReason, JOIN_LIMIT_KEY,
+    BRANCH_KEY, BranchReport, BranchState, CALL_KEY, CONTEXT_KEY, CallReports, CallWork, Context,
+    ErrorReason, JOIN_LIMIT_KEY, PrepareMessage,
 };
 use unanimo_transport::{Connector as _, TcpConnector};
 
-use crate::join::{commit, vote};
+use crate::join::{commit, prepare};
 use crate::support::{Call, World, reason, transaction};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -359,6 +360,7 @@ async fn a_bad_context_is_refused_and_counted_without_effect() {
     ];
     let send = async |values: &[String]| {
         let mut request = Request::new("yes");
+        request.headers_mut().insert(CALL_KEY, 1.into());
         for value in values {
             request.headers_mut().append(CONTEXT_KEY, value.parse().unwrap());
         }
@@ -398,11 +400,19 @@ async fn a_replayed_context_changes_nothing_once_its_transaction_has_ended() {
         let mut request = Request::new("yes");
         let context = context.to_wire().parse().unwrap();
         request.headers_mut().insert(CONTEXT_KEY, context);
+        request.headers_mut().insert(CALL_KEY, 1.into());
         let mut service = service(&participant);
         service.ready().await.unwrap().call(request).await.unwrap()
     };
-    assert_eq!(replay().await.body(), "done");
-    assert_eq!(vote(&peer, tx).await, Vote::Yes);
+    let reply = replay().await;
+    assert_eq!(reply.body(), "done");
+    let mut reports = CallReports::new(context.cluster.clone(), tx);
+    reports.note_reply(&CallNumber::new(1), reply.status(), reply.headers());
+    let message = PrepareMessage {
+        receipt: reports.receipts().into_values().next().map(Box::new),
+        ..prepare(tx)
+    };
+    assert_eq!(peer.prepare_message(&message).await.unwrap().vote, Vote::Yes);
     peer.commit_wire(commit(tx)).await.unwrap();
     let refused = Status::from_header_map(replay().await.headers()).unwrap();
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
@@ -546,7 +556,10 @@ async fn a_reply_keeps_forwarded_reports_of_work_in_its_transaction() {
                 participant: name.parse().unwrap(),
                 generation: unanimo_core::Generation(1),
                 state,
-                work: None,
+                work: CallWork {
+                    call: CallNumber::new(1),
+                    operations: 1,
+                },
             };
             reply
                 .headers_mut()

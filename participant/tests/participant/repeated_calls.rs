@@ -7,10 +7,9 @@ use http::{HeaderMap, Request, Response};
 use tower::{Layer as _, Service as _, ServiceExt as _, service_fn};
 use unanimo_client::{Doom, InteractiveTransaction};
 use unanimo_core::Vote;
-use unanimo_core::table::Level;
 use unanimo_harness::wait_until;
 use unanimo_participant::{Bytes, Enlistment, JoinError, JoinLayer, Participant};
-use unanimo_proto::{CALL_KEY, PrepareMessage, receipts_from_wire};
+use unanimo_proto::{CALL_KEY, Context, PrepareMessage, receipts_from_wire};
 
 use crate::interactive::{begin, call, service};
 use crate::join::{prepare, vote};
@@ -205,22 +204,35 @@ async fn the_reply_to_another_call_dooms_the_transaction() {
     );
 }
 
-/// A leader below level 6 drops receipts, and its participants ignore call numbers.
 #[tokio::test]
-async fn transactions_commit_during_an_upgrade() {
+async fn a_call_whose_number_a_proxy_has_dropped_is_refused() {
     let world = World::new();
-    let (participant, peer) = world.start().await;
+    let (participant, _) = world.start().await;
     let tx = begin(&world).await;
     call_through(&tx, "yes", async |call| {
         assert!(call.headers.remove(CALL_KEY).is_some());
-        call.deliver(&participant).await
+        let reply = call.deliver(&participant).await;
+        assert_eq!(reply.status(), 400);
+        reply
     })
     .await;
-    assert_eq!(vote_on(&world, &peer, tx).await, Vote::Yes);
+    assert_eq!(world.recorder.calls(), []);
+    assert!(
+        matches!(tx.doom(), Some(Doom::Unreported { .. })),
+        "{:?}",
+        tx.doom()
+    );
+}
 
-    world.coordinator.set_level(Level::RECOVERY);
+/// No receipt would cover the second operation.
+#[tokio::test]
+async fn an_operation_that_bypasses_the_layer_cannot_join_those_of_a_call() {
+    let world = World::new();
+    let (participant, _) = world.start().await;
     let tx = begin(&world).await;
-    let sent = call_through(&tx, "yes", async |call| call.deliver(&participant).await).await;
-    assert!(!sent.headers.contains_key(CALL_KEY));
-    assert_eq!(vote(&peer, tx.transaction()).await, Vote::Yes);
+    let mut sent = call_through(&tx, "yes one", async |call| call.deliver(&participant).await).await;
+    let taken = Context::take_from(&mut sent.headers, &"test".parse().unwrap());
+    let (context, _) = taken.unwrap().unwrap();
+    let error = participant.join(&context, "yes two".into()).await.unwrap_err();
+    assert!(error.to_string().contains("only some operations"), "{error}");
 }

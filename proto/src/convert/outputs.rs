@@ -108,8 +108,7 @@ impl v1::KeyState {
         }
     }
 
-    /// The standing of the key, and the initiator's own vote. A key is open only if the reply says so: a node
-    /// of an earlier version binds every key for a single attempt.
+    /// The standing of the key, and the initiator's own vote. A key is open only if the reply says so.
     pub fn parse(state: Option<Self>) -> (Standing, Vote) {
         let state = state.unwrap_or_default();
         let standing = match state.standing() {

@@ -87,7 +87,7 @@ pub struct PrepareVote {
     pub vote: Vote,
     /// For a Yes: the position of its record in the participant's journal.
     pub witness: Option<Witness>,
-    /// For a Yes: the state of the promise. Participants of earlier versions leave it out.
+    /// For a Yes: the state of the promise.
     pub promise: Option<PromiseState>,
     /// For a relayed Yes: the address of the participant's process that has voted. Only a stream carries it.
     pub holder: Option<String>,

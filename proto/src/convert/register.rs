@@ -123,9 +123,7 @@ fn witness_of(message: &v1::RegisterRequest) -> Witness {
     }
 }
 
-/// The fields `address` and `shared_addresses`. Coordinators of earlier versions do not know
-/// `shared_addresses`. Shared addresses leave `address` empty, so that those coordinators refuse the message
-/// instead of registering only one of the processes.
+/// The fields `address` and `shared_addresses`, of which at most one is set.
 pub(crate) fn addresses_to_wire(addresses: &Addresses) -> (String, Vec<String>) {
     match addresses {
         Addresses::None => (String::new(), Vec::new()),

@@ -11,7 +11,7 @@ use unanimo_core::{
 
 use super::administration::{optional_identity_from_disk, optional_identity_to_disk};
 use super::{UnreadableRecord, missing, transaction_from_disk, transaction_to_disk};
-use crate::convert::outputs::{reason_of_parts, cause_to_wire, value_to_wire};
+use crate::convert::outputs::{cause_to_wire, reason_of_parts, value_to_wire};
 use crate::convert::{decode_members, encode_members, hash_from_wire, hash_to_wire, participant_from_wire};
 use crate::{MalformedMessage, internal as disk};
 use unanimo_core::Output;
@@ -72,7 +72,7 @@ pub fn encode_shared_promise(
     encode_prepared(transaction, prepared, &optional_identity_to_disk(identity))
 }
 
-/// Decodes the Prepared record of a shared journal. Records of earlier versions have no identity.
+/// Decodes the Prepared record of a shared journal. A stored record may lack the identity.
 pub fn decode_shared_promise(bytes: &[u8]) -> Result<(Prepared, Option<ClusterIdentity>), UnreadableRecord> {
     let record = disk::ParticipantRecord::decode(bytes)?.record;
     let Some(disk::participant_record::Record::Prepared(prepared)) = record else {

@@ -32,7 +32,7 @@ fn fold(status: u16, reports: &[String]) -> CallReports {
 #[test]
 fn tickets_pass_through_a_rust_service_and_are_part_of_the_request() {
     let handler = fold(200, &[ticket(2, "3"), ticket(1, "3.1"), status(200, "3.1")]);
-    let initiator = fold(200, &[handler.to_reply(Some(&CallNumber::new(3)), &[])]);
+    let initiator = fold(200, &[handler.to_reply(&CallNumber::new(3), &[])]);
     assert_eq!(initiator.doom(), None);
     let operations = initiator.operations();
     let claim = operations[initiator.members().first().unwrap()].as_bytes();
@@ -80,7 +80,7 @@ fn an_error_at_any_depth_dooms_the_tickets_below_it() {
 #[test]
 fn a_service_may_refuse_with_a_value_before_it_joins() {
     let handler = fold(409, &[seal(3, ";refused;refused;3;no;7")]);
-    let initiator = fold(409, &[handler.to_reply(Some(&CallNumber::new(3)), &[])]);
+    let initiator = fold(409, &[handler.to_reply(&CallNumber::new(3), &[])]);
     let (_, reason) = initiator.blame(None).unwrap();
     assert_eq!(
         (reason.cause(), reason.value().unwrap().as_bytes()),

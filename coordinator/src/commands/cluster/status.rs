@@ -178,12 +178,10 @@ impl ClusterStatus {
     fn check_roles(&self) -> Option<String> {
         let mut groups: BTreeMap<&[u8], Vec<String>> = BTreeMap::new();
         for (node, status) in self.view.answering() {
-            if !status.roles_fingerprint.is_empty() {
-                groups
-                    .entry(&status.roles_fingerprint)
-                    .or_default()
-                    .push(node.id.to_string());
-            }
+            groups
+                .entry(&status.roles_fingerprint)
+                .or_default()
+                .push(node.id.to_string());
         }
         let mut groups: Vec<String> = groups
             .values()

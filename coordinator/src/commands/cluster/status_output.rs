@@ -388,7 +388,7 @@ mod tests {
             (2, "leader"),
             (3, "leader, not ready yet"),
         ] {
-            let line = format!("node         {node} at node-{node}:7101: {role}, an earlier version, ");
+            let line = format!("node         {node} at node-{node}:7101: {role}, an unknown version, ");
             assert!(text.contains(&line), "{line}: {text}");
         }
         // The JSON object has the role as the node reports it.

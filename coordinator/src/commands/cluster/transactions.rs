@@ -114,7 +114,7 @@ impl ClusterOperator {
                         merge(&mut found, known);
                     }
                 }
-                // Another node may have a later version, which supports the query.
+                // Another node may answer.
                 Err(error) => failed = Some(error),
             }
         }
@@ -150,10 +150,7 @@ pub(super) fn merge(found: &mut BTreeMap<String, v1::TransactionStatus>, next: v
 }
 
 /// Reads pages from one node until the list ends, the limit is reached, or [`READ_TIMEOUT`] has passed.
-pub(super) async fn read(
-    node: &Operator,
-    query: &TransactionQuery,
-) -> Result<TransactionList, OperatorError> {
+async fn read(node: &Operator, query: &TransactionQuery) -> Result<TransactionList, OperatorError> {
     let request = v1::GetTransactionsRequest {
         participant: query.participant.clone().unwrap_or_default(),
         older_than_ms: milliseconds(query.older_than),
@@ -206,13 +203,9 @@ async fn read_pages(
 }
 
 impl TransactionList {
-    pub(super) fn is_complete(&self) -> bool {
-        self.extent == Extent::Complete
-    }
-
     /// The exit code of `unanimo transactions`, by which programs detect an incomplete list.
     pub fn exit_code(&self) -> u8 {
-        match self.is_complete() && self.has_leader {
+        match self.extent == Extent::Complete && self.has_leader {
             true => 0,
             false => 3,
         }

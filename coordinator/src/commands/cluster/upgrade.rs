@@ -77,7 +77,7 @@ fn describe(view: &ClusterView, participants: &[v1::ParticipantStatus]) -> Strin
 /// A reported version as text. A participant need not report one.
 pub(super) fn describe_version(version: &str) -> String {
     match version {
-        "" => "an earlier version".to_owned(),
+        "" => "an unknown version".to_owned(),
         version => format!("version {version}"),
     }
 }

@@ -7,13 +7,9 @@ use tokio::time::Instant;
 use unanimo_proto::v1::census::{Awaited, Group};
 use unanimo_proto::v1::{self, Census};
 
-use super::transactions::{TransactionQuery, read};
 use super::{Operator, OperatorError};
-use crate::census::{LONG_WAIT, STUCK, WaitCounter};
+use crate::census::{LONG_WAIT, STUCK};
 use crate::commands::text::{format_age, format_count};
-
-/// How many transactions are counted if the leader cannot count them itself.
-const MAX_LISTED: usize = 1000;
 
 /// Asks the leader until its count is complete, or `patience` has passed.
 pub(super) async fn read_census(leader: &Operator, patience: Duration) -> Result<Census, OperatorError> {
@@ -27,15 +23,8 @@ pub(super) async fn read_census(leader: &Operator, patience: Duration) -> Result
             return Ok(census);
         }
     }
-    // During a rolling upgrade the leader may run an earlier version.
-    let query = TransactionQuery {
-        participant: None,
-        older_than: STUCK,
-        limit: MAX_LISTED,
-    };
-    let (list, mut counter) = (read(leader, &query).await?, WaitCounter::default());
-    list.transactions.iter().for_each(|known| counter.add(known));
-    Ok(counter.census(list.is_complete(), Duration::ZERO))
+    let address = leader.address().to_owned();
+    Err(OperatorError::Unsupported { address })
 }
 
 /// None if no transaction has waited for long.

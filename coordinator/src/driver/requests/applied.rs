@@ -43,7 +43,7 @@ impl Driver {
                 Results::new()
             }
         };
-        let unapplied = match when.at(self.shared.level()) {
+        let unapplied = match when {
             AnswerWhen::Applied => self.wait_for_members(transaction, record, until_deadline).await,
             AnswerWhen::Decided => None,
         };

@@ -82,8 +82,7 @@ impl LostTransactions {
         proposal: &Proposal,
         reports: &PromiseReports,
     ) -> Result<(), N::Error> {
-        let inquired = || self.in_doubt(proposal.transaction, proposal.request_hash);
-        check_decision(node, proposal, reports, inquired).inspect_err(|_| self.add_votes(proposal))
+        check_decision(node, proposal, reports).inspect_err(|_| self.add_votes(proposal))
     }
 
     /// Notes an inquiry. Returns the request only once, when an operator should be asked for the decision.
@@ -116,12 +115,6 @@ impl LostTransactions {
             let without_promise = members.filter(|member| !proposal.unacknowledged.contains(*member));
             lost.without_promise.extend(without_promise.cloned());
         }
-    }
-
-    fn in_doubt(&self, transaction: TransactionId, request: RequestHash) -> Members {
-        let known = self.lock();
-        let lost = known.requests.get(&(transaction, request));
-        lost.map_or_else(Members::new, |lost| lost.in_doubt.clone())
     }
 
     /// All requests under this id.
@@ -169,13 +162,15 @@ mod tests {
         let (one, other) = (inquiry(1, 1), inquiry(1, 2));
         assert!(lost.add(&a, &one).is_none() && lost.add(&b, &other).is_none());
         assert!(lost.add(&b, &inquiry(2, 1)).is_none());
-        for (inquiry, inquirer) in [(&one, &a), (&other, &b)] {
-            let in_doubt = lost.in_doubt(inquiry.transaction, inquiry.request_hash);
-            assert_eq!(in_doubt, Members::from([inquirer.clone()]));
-        }
-        let found = lost.requests(one.transaction);
-        let found: Vec<RequestHash> = found.iter().map(|found| found.request_hash).collect();
-        assert_eq!(found, [one.request_hash, other.request_hash]);
+        let found = lost.requests(one.transaction).into_iter();
+        let found: Vec<_> = found.map(|found| (found.request_hash, found.in_doubt)).collect();
+        assert_eq!(
+            found,
+            [
+                (one.request_hash, Members::from([a.clone()])),
+                (other.request_hash, Members::from([b]))
+            ]
+        );
         tokio::time::advance(REPORT_AFTER).await;
         let reported = [(); 2].map(|()| lost.add(&a, &one).is_some());
         assert_eq!(reported, [true, false]);

@@ -129,7 +129,7 @@ impl TransactionTask {
             deadline,
             epoch: term,
             watermark: None,
-            answer_when: answer_when.at(shared.level()),
+            answer_when,
             // The parent span is the call that begins the transaction. A transaction that a new leader
             // resumes has a trace of its own.
             span: Span::current().child(

@@ -194,8 +194,7 @@ impl AdminService {
         let request = request.into_inner();
         self.check(&request.cluster)?;
         let participant = ParticipantId::new(&request.participant).map_err(MalformedMessage::from)?;
-        let settled = request.settled;
-        let removed = match settled {
+        let removed = match request.settled {
             false => self.driver.remove_participant(participant).await,
             true => {
                 check_reason(&request.reason)?;
@@ -204,7 +203,7 @@ impl AdminService {
         };
         removed.map_err(setting_error_status)?;
         let cluster = self.cluster();
-        Ok(Response::new(v1::RemoveParticipantReply { cluster, settled }))
+        Ok(Response::new(v1::RemoveParticipantReply { cluster }))
     }
 
     async fn revoke_certificate(

@@ -58,7 +58,6 @@ impl AdminService {
         let mut reply = v1::GetTransactionsReply {
             cluster: self.cluster(),
             next_after: next_after.map(String::from).unwrap_or_default(),
-            decided: request.decided,
             ..Default::default()
         };
         let mut bytes = 0;

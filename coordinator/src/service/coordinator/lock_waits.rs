@@ -1,9 +1,9 @@
 //! Answers participants whose operations wait for locks.
 
-use tonic::{Code, Request, Response};
+use tonic::{Request, Response};
+use unanimo_core::ParticipantId;
 use unanimo_core::access::Call;
 use unanimo_core::deadlock::{LockWait, MAX_WAITS};
-use unanimo_core::{ParticipantId, TransactionId};
 use unanimo_proto::{ErrorReason, MalformedMessage, check_cluster, refusal, v1};
 
 use super::CoordinatorService;
@@ -30,21 +30,13 @@ impl CoordinatorService {
             .map(LockWait::try_from)
             .collect::<Result<_, _>>()?;
         if !self.driver.is_ready() {
-            let report = async |mut leader: LeaderClient, request| match leader.report_waits(request).await {
-                // A leader of an earlier version finds no deadlocks.
-                Err(error) if error.code() == Code::Unimplemented => Ok(self.reply_with(Vec::new())),
-                reply => reply,
-            };
+            let report = async |mut leader: LeaderClient, request| leader.report_waits(request).await;
             return self.forwarder.forward(request, report).await;
         }
         let victims = self.driver.report_waits((participant, report.process), waits);
-        Ok(self.reply_with(victims))
-    }
-
-    fn reply_with(&self, victims: Vec<TransactionId>) -> Response<v1::ReportWaitsReply> {
-        Response::new(v1::ReportWaitsReply {
+        Ok(Response::new(v1::ReportWaitsReply {
             cluster: self.cluster.as_str().into(),
             victims: victims.into_iter().map(Into::into).collect(),
-        })
+        }))
     }
 }

@@ -148,12 +148,7 @@ impl Coordinator for CoordinatorService {
                 .driver
                 .settings()
                 .map_or(Level::FIRST, |settings| settings.level);
-            // Below this level a client has to ask each time, to learn at once that it may number its calls.
-            let wanted = if level < Level::RECEIPTS {
-                0
-            } else {
-                request.get_ref().spare_ids.min(MAX_SPARE_IDS)
-            };
+            let wanted = request.get_ref().spare_ids.min(MAX_SPARE_IDS);
             let spare = 0..self.begins.take_spare(per_second, wanted);
             let spare = spare.map(|_| TransactionId::new(transaction.timestamp(), self.ids.random()).into());
             Ok(Response::new(v1::BeginReply {

@@ -115,7 +115,7 @@ impl<'a> Call<'a> {
         Ok(key)
     }
 
-    /// Refuses while the leader may be of a version that would ignore attempts and receipts.
+    /// Refuses below the level at which keys have attempts.
     pub(super) fn require_attempts(&self) -> Result<(), Problem> {
         self.node.driver.settings().ok_or_else(no_leader)?;
         Ok(self.node.driver.require_attempts().map_err(Status::from)?)

@@ -144,7 +144,6 @@ impl TestParticipant {
         let behaviour = Behaviour {
             vote: Some(Vote::Yes),
             vote_again: Some(Vote::Yes),
-            // Like a participant of an earlier version.
             promise: prepare_reply::Promise::Unspecified,
             acknowledges: true,
             never_syncs: false,
@@ -404,7 +403,7 @@ impl Participant for TestParticipant {
             std::future::pending::<()>().await;
         }
         let branch = self.behaviour().branch;
-        let branch = branch.ok_or_else(|| Status::unimplemented("as an earlier version"))?;
+        let branch = branch.ok_or_else(|| Status::unimplemented("the call is optional"))?;
         Ok(Response::new(v1::GetBranchReply {
             cluster,
             transaction,

@@ -20,7 +20,7 @@ pub(super) fn report(transaction: TransactionId, name: &str, call: u32, state: B
         participant: participant(name),
         generation: Generation(1),
         state,
-        work: Some(work),
+        work,
     };
     report.to_wire()
 }

@@ -66,12 +66,7 @@ async fn serve_stock(listener: TcpListener) {
         let context = Context::take_from(request.headers_mut(), &"test".parse().unwrap());
         let (context, call) = context.unwrap().unwrap();
         request.into_body().collect().await.unwrap();
-        let report = report(
-            context.transaction,
-            "stock",
-            call.unwrap().parts()[0],
-            BranchState::Joined,
-        );
+        let report = report(context.transaction, "stock", call.parts()[0], BranchState::Joined);
         let reply = hyper::Response::builder().header(BRANCH_KEY, report);
         Ok::<_, Infallible>(reply.body(Empty::<Bytes>::new()).unwrap())
     };

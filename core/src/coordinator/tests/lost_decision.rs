@@ -46,7 +46,7 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
     let members = request("x").members().clone();
     let (a, b): (ParticipantId, ParticipantId) = ("a".parse().unwrap(), "b".parse().unwrap());
     let mut node = TestNode::of_new_cluster(&members);
-    let check = |node: &TestNode, transaction, decision: Decision, in_doubt: &Members| {
+    let check = |node: &TestNode, transaction, decision: Decision, report| {
         // One member has voted No, and the other one has promised.
         let unacknowledged = Members::from([a.clone()]);
         let proposal = Proposal {
@@ -59,10 +59,9 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
             decided_at: NOW,
             results: Default::default(),
         };
-        // Participants of earlier versions send no report.
         let mut reports = PromiseReports::default();
-        reports.add(a.clone(), PromiseReport::Absent);
-        check_decision(node, &proposal, &reports, || in_doubt.clone())
+        reports.add(a.clone(), report);
+        check_decision(node, &proposal, &reports)
     };
     let no = Decision::Abort(AbortReason::VotedNo {
         participant: b,
@@ -71,21 +70,21 @@ fn an_abort_after_a_cluster_loss_needs_proof_that_no_member_committed() {
     let late = Decision::Abort(AbortReason::DeadlinePassed {
         missing: Members::from([a.clone()]),
     });
-    let (no_members, promised) = (Members::new(), Members::from([a.clone()]));
-    assert_eq!(check(&node, id(5), late.clone(), &no_members), Ok(()));
+    let (absent, in_doubt) = (PromiseReport::Absent, PromiseReport::State(PromiseState::InDoubt));
+    assert_eq!(check(&node, id(5), late.clone(), absent), Ok(()));
     node.replace_lost();
     let refused = Err(Refusal::Lost { transaction: id(5) });
-    assert_eq!(check(&node, id(5), Decision::Commit, &no_members), Ok(()));
-    assert_eq!(check(&node, id(5), no.clone(), &no_members), refused);
-    assert_eq!(check(&node, id(5), no.clone(), &promised), Ok(()));
-    assert_eq!(check(&node, id(5), late.clone(), &promised), refused);
+    assert_eq!(check(&node, id(5), Decision::Commit, absent), Ok(()));
+    assert_eq!(check(&node, id(5), no.clone(), absent), refused);
+    assert_eq!(check(&node, id(5), no.clone(), in_doubt), Ok(()));
+    assert_eq!(check(&node, id(5), late.clone(), in_doubt), refused);
     // This transaction began in the new cluster.
     assert_eq!(
-        check(&node, TransactionId::new(NOW, 8), late.clone(), &no_members),
+        check(&node, TransactionId::new(NOW, 8), late.clone(), absent),
         Ok(())
     );
     node.decide(id(5), request("x").hash(), Decision::Commit);
-    assert_eq!(check(&node, id(5), late, &no_members), Ok(()));
+    assert_eq!(check(&node, id(5), late, absent), Ok(()));
 }
 
 #[test]
@@ -222,7 +221,7 @@ fn after_a_cluster_loss_a_no_waits_for_all_votes_or_the_deadline() {
 #[test]
 fn member_reports_decide_a_lost_clusters_transaction() {
     let yes = |promise| Some((Vote::Yes, promise));
-    let (old, in_doubt, committed) = (
+    let (unreported, in_doubt, committed) = (
         yes(None),
         yes(Some(PromiseState::InDoubt)),
         yes(Some(PromiseState::Committed)),
@@ -239,34 +238,30 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         None,
     );
     let other_request = Some((Vote::from(crate::Reason::from(OTHER_REQUEST)), None));
-    // Columns: the votes of a, b and c; the members that have inquired; whether the decision is Commit
-    // (`None`: no decision).
+    // Columns: the votes of a, b and c; whether the decision is Commit (`None`: no decision).
     let cases = [
-        ([&in_doubt, &old, &committed], "", Some(true)),
-        // `a` is read-only, and has forgotten its vote. `c` has committed, but another of its processes may
-        // still inquire.
-        ([&no, &in_doubt, &committed], "b", Some(true)),
-        ([&no, &in_doubt, &committed], "bc", Some(true)),
-        ([&no, &read_only, &committed], "c", Some(true)),
-        ([&silent, &in_doubt, &committed], "b", Some(true)),
-        ([&no, &silent, &committed], "bc", Some(true)),
-        ([&no, &in_doubt, &in_doubt], "", Some(false)),
-        ([&no, &read_only, &in_doubt], "", Some(false)),
-        ([&no, &no, &no], "", Some(false)),
-        // Participants of earlier versions prove with an inquiry that they are in doubt.
-        ([&no, &old, &in_doubt], "b", Some(false)),
-        ([&no, &old, &in_doubt], "c", None),
-        ([&no, &silent, &in_doubt], "bc", None),
-        ([&silent, &in_doubt, &in_doubt], "bc", None),
+        ([&in_doubt, &unreported, &committed], Some(true)),
+        // `a` is read-only, and has forgotten its vote. `c` has committed.
+        ([&no, &in_doubt, &committed], Some(true)),
+        ([&no, &read_only, &committed], Some(true)),
+        ([&silent, &in_doubt, &committed], Some(true)),
+        ([&no, &silent, &committed], Some(true)),
+        ([&no, &in_doubt, &in_doubt], Some(false)),
+        ([&no, &read_only, &in_doubt], Some(false)),
+        ([&no, &no, &no], Some(false)),
+        // `b` may have committed.
+        ([&no, &unreported, &in_doubt], None),
+        ([&no, &silent, &in_doubt], None),
+        ([&silent, &in_doubt, &in_doubt], None),
         // The client has changed the bytes of its request, which `b` may have committed.
-        ([&no, &other_request, &no], "", None),
-        ([&in_doubt, &other_request, &other_request], "a", None),
+        ([&no, &other_request, &no], None),
+        ([&in_doubt, &other_request, &other_request], None),
     ];
     let names = ["a", "b", "c"].map(|name| name.parse::<ParticipantId>().unwrap());
     let members = Members::from(names.clone());
     let mut node = TestNode::of_new_cluster(&members);
     node.replace_lost();
-    for (votes, inquired, expected) in cases {
+    for (votes, expected) in cases {
         let (mut transaction, _) = Transaction::adopted(id(5), request("x").hash(), members.clone(), NOW);
         transaction.await_all_votes();
         let mut effects = Vec::new();
@@ -292,10 +287,7 @@ fn member_reports_decide_a_lost_clusters_transaction() {
         let [TransactionEffect::Decide(proposal)] = effects.as_slice() else {
             panic!("{votes:?}: {effects:?}")
         };
-        let inquired = names.iter().filter(|name| inquired.contains(name.as_str()));
-        let checked = check_decision(&node, proposal, &transaction.reports(), || {
-            inquired.cloned().collect()
-        });
+        let checked = check_decision(&node, proposal, &transaction.reports());
         let decided = checked.ok().map(|()| proposal.decision.is_commit());
         assert_eq!(decided, expected, "{votes:?}");
         // A read-only member would refuse a Commit.

@@ -370,8 +370,8 @@ fn read_promise(
         Ok((prepared, identity)) => Some(SharedPromise {
             prepared,
             witness,
-            // If an earlier version's promise counted as inherited, every failover during an upgrade would
-            // wait for the dead process.
+            // If a promise that is stored without an identity counted as inherited, its vote would wait for
+            // the dead process that has made it.
             identity: identity.or_else(|| shared.identity()),
         }),
         Err(error) => {

@@ -34,7 +34,7 @@ struct CoordinatorState {
     /// The number of journal positions by which votes overtake each registration.
     overtaken_by: u64,
     requires_tls: bool,
-    /// None for a cluster of an earlier version.
+    /// None for a cluster at the first level.
     identity: Option<ClusterIdentity>,
     /// Serial numbers of revoked certificates.
     revoked: Vec<String>,
@@ -47,8 +47,6 @@ struct CoordinatorState {
     refused_answer: Option<TransactionId>,
     /// Number of transaction ids issued; ids start at 1.
     begun: u128,
-    /// None for the highest level.
-    level: Option<Level>,
     /// The commit and abort requests of initiators.
     commits: Vec<v1::CommitTransactionRequest>,
     aborts: Vec<v1::AbortTransactionRequest>,
@@ -104,10 +102,6 @@ impl FakeCoordinator {
             address: receiver.recv().unwrap(),
             state,
         }
-    }
-
-    pub(crate) fn set_level(&self, level: Level) {
-        self.state.lock().unwrap().level = Some(level);
     }
 
     pub(crate) fn commit(&self, transaction: TransactionId) {
@@ -244,9 +238,10 @@ impl Coordinator for CoordinatorService {
 
     async fn report_waits(
         &self,
-        _: Request<v1::ReportWaitsRequest>,
+        request: Request<v1::ReportWaitsRequest>,
     ) -> Result<Response<v1::ReportWaitsReply>, Status> {
-        Err(Status::unimplemented(""))
+        let (cluster, victims) = (request.into_inner().cluster, Vec::new());
+        Ok(Response::new(v1::ReportWaitsReply { cluster, victims }))
     }
 
     async fn inquire(
@@ -310,7 +305,7 @@ impl Coordinator for CoordinatorService {
             identity: String::new(),
             cluster: CLUSTER.to_owned(),
             transaction: super::transaction(state.begun).to_string(),
-            level: state.level.unwrap_or(Level::HIGHEST).0,
+            level: Level::HIGHEST.0,
         }))
     }
 

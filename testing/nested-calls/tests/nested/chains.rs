@@ -205,49 +205,20 @@ async fn a_repeated_outer_call_commits_the_work_of_one_run_or_nothing() {
 }
 
 #[tokio::test]
-async fn a_call_without_its_number_cannot_be_nested_or_nest() {
+async fn a_call_without_its_number_is_refused_at_any_depth() {
     let world = World::new();
     let (a, b) = tokio::join!(world.participant("a"), world.participant("b"));
-    let old = behind_proxy(
-        &b,
-        [Fault::NoNumber, Fault::NoNumber, Fault::NoNumber, Fault::NoNumber],
-    )
-    .await;
-
-    let transaction = world.begin().await;
-    old.call(Hyper, [join("direct")])
-        .make(transaction.layer())
-        .await
-        .unwrap();
-    assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
-    assert_eq!(world.take_committed().await, ["b direct"]);
-
-    let transaction = world.begin().await;
-    a.call(Hyper, [Call(old.call(Hyper, [join("leaf")]))])
-        .make(transaction.layer())
-        .await
-        .unwrap();
-    assert_defect(&world.doom_of(transaction).await, "upgrade its library");
-
-    let transaction = world.begin().await;
-    let middle = old.call(Hyper, [join("middle"), Call(a.call(Hyper, [join("leaf")]))]);
-    let error = middle.make(transaction.layer()).await.unwrap_err();
-    assert!(error.to_string().contains("cannot make nested calls"), "{error}");
-    world.doom_of(transaction).await;
-
-    // No receipt would cover the second operation.
-    let transaction = world.begin().await;
-    b.call(Hyper, [join("1")])
-        .make(transaction.layer())
-        .await
-        .unwrap();
-    let error = old
-        .call(Hyper, [join("2")])
-        .make(transaction.layer())
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("only some calls"), "{error}");
-    world.doom_of(transaction).await;
+    let stripped = behind_proxy(&b, [Fault::NoNumber, Fault::NoNumber]).await;
+    let direct = || stripped.call(Hyper, [join("1")]);
+    for call in [direct(), a.call(Hyper, [Call(direct())])] {
+        let transaction = world.begin().await;
+        let error = call.make(transaction.layer()).await.unwrap_err();
+        assert!(
+            error.to_string().contains("unanimo-call must be given"),
+            "{error}"
+        );
+        assert_defect(&world.doom_of(transaction).await, "400");
+    }
 }
 
 #[tokio::test]

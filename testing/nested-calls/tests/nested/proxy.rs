@@ -19,7 +19,7 @@ pub(crate) enum Fault {
     RetryAfter(Vec<Step>),
     /// Sends the call, and answers with 502.
     LostReply,
-    /// Leaves the call's number out, which is what a library that does not know it sees.
+    /// Leaves the call's number out.
     NoNumber,
 }
 

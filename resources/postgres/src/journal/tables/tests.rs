@@ -227,7 +227,7 @@ async fn processes_with_and_without_buckets_share_one_row_after_the_upgrade() {
     let older = "alter table unanimo_participants drop bucket, add primary key (participant)";
     let generation = start_journal(&client, &names).await;
     client.batch_execute(older).await.unwrap();
-    // A process of the previous release that has started on the table without buckets.
+    // A process that has started on the table without buckets.
     let running =
         "update unanimo_participants set position = position + 300 where participant = 'shop/orders'";
     for statements in [

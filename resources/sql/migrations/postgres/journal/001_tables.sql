@@ -2,8 +2,8 @@
 -- lookup does not visit all the row's versions that an old snapshot retains.
 --
 -- A further row, named `CLUSTER/PARTICIPANT/kind`, has the participant's kind of promises in `cluster_identity`. Processes of different
--- kinds exclude each other only because all insert this one row and read this one column. A process of the previous release would not
--- see a claim in another place, and a new column would need the table's owner and an exclusive lock.
+-- kinds exclude each other only because all insert this one row and read this one column. A column of its own
+-- would need the table's owner and an exclusive lock.
 create table if not exists unanimo_participants (
     participant text collate "C" not null,
     generation bigint not null,
