@@ -9,11 +9,11 @@ use jepsen_style_tests::cluster::{Layout, Product};
 use jepsen_style_tests::nemesis::{self, Fault};
 use jepsen_style_tests::random::Seed;
 use jepsen_style_tests::run::Plan;
-use jepsen_style_tests::workload;
+use jepsen_style_tests::workload::{self, Workload};
 
 use crate::AnyError;
 
-/// Participants of each run.
+/// Participants of each run without agents.
 const PARTICIPANTS: u64 = 3;
 
 /// Options of every run.
@@ -33,6 +33,10 @@ pub(crate) struct CommonArguments {
     /// cells in their data folders.
     #[arg(long, value_enum, value_delimiter = ',')]
     databases: Vec<Product>,
+    /// Serve each database by two agents and a service that uses the Go SDK. There are no other participants.
+    /// Needs Go, and `unanimo-agent` beside this program.
+    #[arg(long, requires = "databases")]
+    sdk: bool,
     /// Connect everything in plain text, not with TLS.
     #[arg(long)]
     plain_text: bool,
@@ -56,25 +60,40 @@ impl CommonArguments {
         })
     }
 
+    /// The workloads that can run with these options.
+    pub(crate) fn workloads(&self) -> Vec<Box<dyn Workload>> {
+        match self.sdk {
+            true => workload::with_agents(),
+            false => workload::all(),
+        }
+    }
+
     pub(crate) fn plan(&self, workload: &str, seed: u64, folder: PathBuf) -> Result<Plan, AnyError> {
-        let all = workload::all();
+        let all = self.workloads();
         let workloads = all.len();
         let mut numbered = all.into_iter().enumerate();
         let (index, workload) = numbered
             .find(|(_, known)| known.name() == workload)
-            .ok_or_else(|| format!("unknown workload {workload:?}"))?;
+            .ok_or_else(|| {
+                format!("workload {workload:?} is unknown or does not apply to this run; see `list`")
+            })?;
         let seeded = Seed(seed);
         if self.databases.len() as u64 > PARTICIPANTS {
             return Err(format!("there are only {PARTICIPANTS} participants for --databases").into());
         }
         let without_folders = self.is_without_folders(workload.name(), seed);
-        let mut faults = match without_folders {
-            true => nemesis::without_folders(),
-            false => nemesis::all(),
+        let mut faults = if self.sdk {
+            nemesis::with_agents()
+        } else if without_folders {
+            nemesis::without_folders()
+        } else if self.databases.is_empty() {
+            nemesis::all()
+        } else {
+            nemesis::all()
+                .into_iter()
+                .chain(nemesis::of_databases())
+                .collect()
         };
-        if !self.databases.is_empty() && !without_folders {
-            faults.extend(nemesis::of_databases());
-        }
         check_fault_names(&faults, &self.nemesis)?;
         match self.nemesis.iter().any(|asked| asked == "all") {
             true => faults = nemesis::draw(faults, seeded, (index, workloads), self.seconds),
@@ -86,11 +105,16 @@ impl CommonArguments {
             clients: 8,
             layout: Layout {
                 coordinators: self.nodes,
-                participants: PARTICIPANTS,
+                participants: if self.sdk {
+                    self.databases.len() as u64
+                } else {
+                    PARTICIPANTS
+                },
                 replaced: 0,
             },
             databases: self.databases.clone(),
             without_folders,
+            sdk: self.sdk,
             plain_text: self.plain_text,
             segment_mib: self.segment_mib,
             command: self.command(workload.name(), seed),
@@ -109,10 +133,10 @@ impl CommonArguments {
         let fits = asked.all(|asked| {
             ["all", "none"].contains(&asked.as_str()) || fitting.iter().any(|fault| fault.name() == asked)
         });
-        // MariaDB then uses reservations, which allow one call for each transaction.
+        // MariaDB and MySQL then use reservations, which allow one call for each transaction.
         let is_supported = ["bank", "hot-rows", "keys", "overload", "register"].contains(&workload)
-            || !self.databases.contains(&Product::Mariadb);
-        !self.databases.is_empty() && is_supported && seed % 2 == 1 && fits
+            || self.databases.iter().all(|product| *product == Product::Postgres);
+        !self.sdk && !self.databases.is_empty() && is_supported && seed % 2 == 1 && fits
     }
 
     /// The command that repeats the plan, from any folder of the workspace.
@@ -133,6 +157,10 @@ impl CommonArguments {
         let command = match self.segment_mib {
             Some(mib) => format!("{command} --segment-mib {mib}"),
             None => command,
+        };
+        let command = match self.sdk {
+            true => format!("cargo build --release -p unanimo-agent && {command} --sdk"),
+            false => command,
         };
         match self.plain_text {
             true => format!("{command} --plain-text"),

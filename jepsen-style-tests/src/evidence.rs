@@ -13,6 +13,7 @@ use crate::late::LateAnswers;
 use crate::wire::store_client::StoreClient;
 use crate::wire::{self, step};
 
+mod agents;
 mod files;
 mod journal;
 mod logs;
@@ -76,6 +77,10 @@ pub struct ParticipantEvidence {
     /// Whether it returned all its cells and effects.
     #[serde(default)]
     pub answered: bool,
+    /// Whether its processes are agents. Their journal is not read: the fields about the journal have what
+    /// their replies to the coordinators show, with the times of the rig's clock.
+    #[serde(default)]
+    pub has_agents: bool,
     /// Its cells, by name.
     pub cells: BTreeMap<String, CellEvidence>,
     /// The transactions that it applied.
@@ -206,7 +211,13 @@ pub async fn collect(cluster: &mut Cluster, opening: Vec<Step>, history: &Histor
     }
     for number in 1..=cluster.layout().participants {
         let member = Member::Participant(number);
-        match participant(cluster, member).await {
+        let found = match cluster.has_agents() {
+            true => agents::participant(cluster, member)
+                .await
+                .map_err(|error| error.to_string()),
+            false => participant(cluster, member).await,
+        };
+        match found {
             Ok(found) => {
                 evidence.participants.insert(member.to_string(), found);
             }

@@ -26,6 +26,7 @@ pub mod evidence;
 pub mod full_stack;
 pub mod history;
 pub mod late;
+mod log_time;
 pub mod machine;
 mod member;
 pub mod messages;

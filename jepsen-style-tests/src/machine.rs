@@ -5,6 +5,16 @@ use std::fmt::Write as _;
 use crate::cluster::disks_unavailable;
 use crate::{nemesis, network, workload};
 
+/// What else runs with agents lack, each with the reason.
+const LIMITS_WITH_AGENTS: [(&str, &str); 3] = [
+    (
+        "other disk faults",
+        "affect only nodes: agents and services have no disk",
+    ),
+    ("clock-* of a service", "libfaketime has no effect on Go"),
+    ("the checker promises", "the journal of agents is not read"),
+];
+
 /// Lists workloads, faults and networks, one per line. If a probe shows that this machine does not support
 /// one, its line gives the reason.
 pub fn list() -> String {
@@ -19,6 +29,17 @@ pub fn list() -> String {
     text.push_str("\nfaults with --databases\n");
     for fault in nemesis::of_databases() {
         line(&mut text, fault.name(), fault.unavailable());
+    }
+    text.push_str("\nfaults with --sdk\n");
+    for fault in nemesis::of_agents() {
+        line(&mut text, fault.name(), fault.unavailable());
+    }
+    text.push_str("\nleft out with --sdk\n");
+    let excluded = workload::NOT_WITH_AGENTS
+        .into_iter()
+        .chain(nemesis::NOT_WITH_AGENTS);
+    for (name, reason) in excluded.chain(LIMITS_WITH_AGENTS) {
+        line(&mut text, &format!("{name:<24} {reason}"), None);
     }
     text.push_str("\nthis machine\n");
     line(&mut text, "a network of its own", network::unavailable());

@@ -16,7 +16,7 @@ use jepsen_style_tests::report::{StoredRun, Summary};
 use jepsen_style_tests::run::run;
 use jepsen_style_tests::simulated_mutants::{self, SimulatedMutants};
 use jepsen_style_tests::store::StoreConfig;
-use jepsen_style_tests::{full_stack, messages, runbook, store, workload};
+use jepsen_style_tests::{full_stack, messages, runbook, store};
 use unanimo_core::error_chain;
 use unanimo_program::{LOG_FILTER, LogFormat, LogOutput, log_to};
 use unanimo_simulation::SimulateArguments;
@@ -352,7 +352,8 @@ async fn soak(arguments: SoakArguments) -> Result<ExitCode, AnyError> {
         choice,
         seed,
     } = arguments;
-    let all = workload::all()
+    let all = choice
+        .workloads()
         .into_iter()
         .map(|workload| workload.name().to_owned());
     let workloads: Vec<String> = match asked.iter().any(|asked| asked == "all") {

@@ -1,4 +1,4 @@
-//! The processes of a run: coordinator nodes and participants.
+//! The processes of a run: coordinator nodes, participants and their services.
 
 use std::fmt;
 
@@ -9,6 +9,23 @@ pub enum Member {
     Coordinator(u64),
     /// A participant, by its number.
     Participant(u64),
+    /// The second process of a participant without a data folder.
+    Second(u64),
+    /// The service of a participant whose processes are agents.
+    Service(u64),
+}
+
+impl Member {
+    /// The node or participant on whose host the process runs.
+    #[must_use]
+    pub fn host(self) -> Self {
+        match self {
+            Self::Coordinator(_) => self,
+            Self::Participant(number) | Self::Second(number) | Self::Service(number) => {
+                Self::Participant(number)
+            }
+        }
+    }
 }
 
 impl fmt::Display for Member {
@@ -16,6 +33,8 @@ impl fmt::Display for Member {
         match self {
             Self::Coordinator(node) => write!(f, "c{node}"),
             Self::Participant(number) => write!(f, "p{number}"),
+            Self::Second(number) => write!(f, "p{number}-second"),
+            Self::Service(number) => write!(f, "p{number}-service"),
         }
     }
 }

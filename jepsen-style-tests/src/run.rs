@@ -22,7 +22,9 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use self::faults::{inject_faults, missed, take_unavailable};
 use crate::checker::{self, Case, Verdict};
-use crate::cluster::{Addresses, Cluster, ClusterError, Layout, Product, Settings, Topology, sweep_disks};
+use crate::cluster::{
+    Addresses, Cluster, ClusterError, Layout, Product, Sdk, Settings, Topology, sweep_disks,
+};
 use crate::evidence::{add_files, collect};
 use crate::history::{Answer, Call, HistoryError, Recorder, Step, Style};
 use crate::nemesis::Fault;
@@ -54,6 +56,9 @@ pub struct Plan {
     /// Whether each participant with a database runs as two processes without data folders: see
     /// [`nemesis::without_folders`](crate::nemesis::without_folders).
     pub without_folders: bool,
+    /// Whether each participant is two agents, with a service that uses an SDK. Each then needs a database:
+    /// see [`nemesis::with_agents`](crate::nemesis::with_agents).
+    pub sdk: bool,
     /// Whether all connections use plain text instead of TLS.
     pub plain_text: bool,
     /// The size of the participants' journal segments. None for the default.
@@ -111,10 +116,11 @@ pub enum RunError {
 /// behind but the run's folder.
 pub async fn run(plan: Plan) -> Result<RunResult, RunError> {
     sweep_disks();
+    let sdk = plan.sdk.then(|| Sdk::prepare(&plan.executable)).transpose()?;
     let unusable = |source| RunError::Network { source };
     let (topology, addresses) = Topology::best(plan.layout, plan.seed).map_err(unusable)?;
     let runtime = ClientRuntime(Some(topology.clients_runtime().map_err(unusable)?));
-    let mut running = runtime.spawn(run_in_namespace(plan, topology, addresses));
+    let mut running = runtime.spawn(run_in_namespace(plan, sdk, topology, addresses));
     let signal = tokio::select! {
         ended = &mut running => return match ended {
             Ok(result) => result,
@@ -165,6 +171,7 @@ pub(crate) async fn interrupted() -> &'static str {
 /// Executes a run in the clients' network namespace.
 async fn run_in_namespace(
     mut plan: Plan,
+    sdk: Option<Sdk>,
     topology: Topology,
     addresses: Addresses,
 ) -> Result<RunResult, RunError> {
@@ -175,6 +182,7 @@ async fn run_in_namespace(
         retention: plan.faults.iter().filter_map(|fault| fault.retention()).min(),
         databases: plan.databases.clone(),
         without_folders: plan.without_folders,
+        sdk,
         plain_text: plan.plain_text,
         segment_mib: plan.segment_mib,
     };
@@ -186,7 +194,7 @@ async fn run_in_namespace(
         plan.layout,
         settings,
     )?;
-    cluster.wait_for_leader(START_TIMEOUT).await?;
+    cluster.wait_until_healthy(START_TIMEOUT).await?;
     let history_file = plan.folder.join("history.jsonl");
     // The history begins after the opening transactions.
     let opening = plan.workload.opening(plan.layout);
@@ -266,7 +274,6 @@ async fn open(cluster: &Cluster, data: &Path, opening: &[Step]) -> Result<(), Ru
             key: None,
             steps,
         };
-        // The cluster refuses the transaction until the participants have registered.
         if !retry_until_committed(&executor, &scratch, &call).await {
             return Err(RunError::Opening(name));
         }

@@ -133,6 +133,7 @@ fn any_participant() -> impl Strategy<Value = ParticipantEvidence> {
     );
     (flags, journal, ends).prop_map(|(flags, journal, ends)| ParticipantEvidence {
         answered: flags.0,
+        has_agents: false,
         journal_whole: flags.1,
         refused_messages: flags.2,
         in_doubt: flags.3,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use toml::Table;
 use unanimo_harness::NodeConfig;
 
-use super::{Addresses, CLUSTER, Member, Product};
+use super::{Addresses, CLUSTER, Member, Product, Sdk};
 
 /// Differences from the default configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The retention of transactions, in whole seconds.
     pub retention: Option<Duration>,
@@ -18,6 +18,8 @@ pub struct Settings {
     pub databases: Vec<Product>,
     /// Whether each participant with a database runs as two processes, without a data folder.
     pub without_folders: bool,
+    /// Makes each participant two agents with a service. Each then needs a database.
+    pub sdk: Option<Sdk>,
     /// Whether all connections are in plain text, not with TLS.
     pub plain_text: bool,
     /// The size of the participants' journal segments. None for the default.

@@ -14,7 +14,7 @@ use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConne
 use super::{Layout, Member};
 
 /// The name in the certificate of all clients.
-const CLIENTS: &str = "clients";
+pub(super) const CLIENTS: &str = "clients";
 
 /// The role in which the rig calls a process.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,12 +93,12 @@ impl Connections {
         match member {
             // With TLS, `channel` accepts only node certificates, so a participant needs a channel that
             // expects its name.
-            Member::Participant(_) if self.certified.is_some() => {
-                let name = member.to_string().parse::<ParticipantId>();
+            Member::Participant(_) | Member::Second(_) if self.certified.is_some() => {
+                let name = member.host().to_string().parse::<ParticipantId>();
                 let name = name.map_err(|error| BadAddress::unusable(address, error))?;
                 connector.participant_channel(&name, address)
             }
-            Member::Participant(_) | Member::Coordinator(_) => connector.channel(address),
+            _ => connector.channel(address),
         }
     }
 

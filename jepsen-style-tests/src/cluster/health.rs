@@ -88,10 +88,18 @@ impl Cluster {
                 return Some(format!("{} has not caught up", Member::Coordinator(*node)));
             }
         }
-        let participants = 1..=self.layout().participants;
-        let asked = participants.map(|number| async move {
-            (!self.is_registered(number).await)
-                .then(|| format!("{} is not registered", Member::Participant(number)))
+        let asked = self.members().into_iter().map(|member| async move {
+            match member {
+                Member::Coordinator(_) => None,
+                Member::Participant(_) | Member::Second(_) => {
+                    let status = self.participant_status(member).await;
+                    (!status.is_some_and(|status| status.registered))
+                        .then(|| format!("{member} is not registered"))
+                }
+                Member::Service(_) => {
+                    (!self.answers(member).await).then(|| format!("{member} does not answer"))
+                }
+            }
         });
         futures::future::join_all(asked)
             .await

@@ -1,7 +1,6 @@
 //! The processes of a run, and their addresses.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +23,7 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Every process, coordinators first.
+    /// The nodes, and then the participants.
     pub fn members(self) -> impl Iterator<Item = Member> {
         self.nodes()
             .map(Member::Coordinator)
@@ -43,16 +42,6 @@ impl Layout {
         (1..=self.participants)
             .map(|number| Member::Participant(number).to_string())
             .collect()
-    }
-}
-
-/// The second process of a participant without a data folder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct SecondProcess(pub(super) Member);
-
-impl fmt::Display for SecondProcess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-second", self.0)
     }
 }
 
@@ -91,7 +80,7 @@ impl Addresses {
             .iter()
             .filter_map(|(member, address)| match member {
                 Member::Coordinator(node) => Some((*node, address.as_str())),
-                Member::Participant(_) => None,
+                Member::Participant(_) | Member::Second(_) | Member::Service(_) => None,
             })
     }
 }

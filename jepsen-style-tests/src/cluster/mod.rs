@@ -13,6 +13,7 @@
 //! A wait that times out returns an error here, unlike those that tests take from `unanimo-harness`, which
 //! panic. A run in which the cluster does not recover still has to collect its evidence and write its report.
 
+mod companions;
 mod config;
 mod connections;
 mod database;
@@ -23,7 +24,8 @@ mod layout;
 mod nodes;
 mod processes;
 mod queries;
-mod second_process;
+mod sdk;
+mod services;
 mod topology;
 
 pub use crate::member::Member;
@@ -35,4 +37,6 @@ pub use disk::{Disk, sweep as sweep_disks, unavailable as disks_unavailable};
 pub use error::{ClusterError, DatabaseError};
 pub use layout::{Addresses, CLUSTER, Layout};
 pub use processes::Cluster;
+pub use sdk::Sdk;
+pub use services::Services;
 pub use topology::Topology;

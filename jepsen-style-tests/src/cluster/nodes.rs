@@ -4,7 +4,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use unanimo_coordinator::{Operator, OperatorError};
+use unanimo_coordinator::{ClusterOperator, Operator, OperatorError};
+use unanimo_core::TransactionId;
 use unanimo_harness::StartOptions;
 use unanimo_proto::v1::GetStatusReply;
 
@@ -66,9 +67,23 @@ impl Cluster {
         self.former.push(member);
         self.changes.send_replace(self.addresses.clone());
         for number in 1..=self.layout.participants {
-            self.set_program(Member::Participant(number), false)?;
+            for member in self.processes_at(Member::Participant(number)) {
+                self.set_program(member, false)?;
+            }
         }
         Ok((node, ended))
+    }
+
+    /// Tells the cluster that an operator has applied a decision at a participant by hand.
+    pub async fn settle(&self, participant: Member, transaction: TransactionId) -> Result<(), ClusterError> {
+        let connector = self.connections().connector(&Caller::Operator, "the nodes");
+        let connector = connector.map_err(OperatorError::from)?;
+        let operator = ClusterOperator::new(connector, self.addresses.coordinators());
+        let reason = "rolled back by hand".to_owned();
+        operator
+            .settle(transaction, participant.to_string(), reason)
+            .await?;
+        Ok(())
     }
 
     fn operator(&self, node: u64) -> Result<Operator, OperatorError> {

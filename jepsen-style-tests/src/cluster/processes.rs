@@ -15,13 +15,13 @@ use unanimo_transport::BadAddress;
 use super::config::{Settings, coordinator_config, participant_arguments};
 use super::database::start_databases;
 use super::disk;
-use super::layout::SecondProcess;
 use super::{
     Addresses, CLUSTER, Caller, ClusterError, Connections, ConnectionsError, Database, Disk, Layout, Member,
     Topology,
 };
 use crate::network::Network;
 use crate::random::Seed;
+use crate::store::AgentTap;
 
 /// The processes of a run. Dropping the cluster kills them, waits for their exit, unmounts their disks and
 /// removes their network.
@@ -30,7 +30,8 @@ use crate::random::Seed;
 pub struct Cluster {
     pub(super) layout: Layout,
     pub(super) processes: Processes<Member>,
-    pub(super) second_processes: Processes<SecondProcess>,
+    /// The tap of each agent that runs.
+    pub(super) taps: BTreeMap<Member, AgentTap>,
     pub(super) addresses: Addresses,
     /// Publishes changes of the addresses.
     pub(super) changes: watch::Sender<Addresses>,
@@ -109,7 +110,7 @@ impl Cluster {
         let mut cluster = Self {
             layout,
             processes: Processes::new(folder),
-            second_processes: Processes::new(folder),
+            taps: BTreeMap::new(),
             changes: watch::Sender::new(addresses.clone()),
             addresses,
             former: Vec::new(),
@@ -123,10 +124,10 @@ impl Cluster {
             disks,
             topology,
         };
-        for member in layout.members() {
+        cluster.add_companion_addresses();
+        for member in cluster.members() {
             cluster.start_new(member, false)?;
         }
-        cluster.start_second_processes()?;
         Ok(cluster)
     }
 
@@ -147,10 +148,11 @@ impl Cluster {
 
     /// Sets the command of a process's next start, with the current addresses.
     pub(super) fn set_program(&mut self, member: Member, join: bool) -> Result<(), ClusterError> {
-        let (listen, data) = (
-            self.topology.listen_address(self.addresses.of(member)),
-            self.data(member),
-        );
+        if let Some(program) = self.sdk_program(member) {
+            self.processes.set_program(member, program);
+            return Ok(());
+        }
+        let (listen, data) = (self.listen_address(member), self.data(member));
         let arguments = match member {
             Member::Coordinator(node) => {
                 let certificate = self.certificates.as_ref().map(|made| made.settings(node));
@@ -158,8 +160,8 @@ impl Cluster {
                 let config = coordinator_config(node, join, &listen, &data, &self.addresses, settings);
                 coordinator_arguments(&self.processes.write_config(member, config)?)
             }
-            Member::Participant(_) => {
-                self.participant_arguments(member, (&listen, self.addresses.of(member)), &data)
+            Member::Participant(_) | Member::Second(_) | Member::Service(_) => {
+                self.participant_arguments(member.host(), (&listen, self.addresses.of(member)), &data)
             }
         };
         let executable = self.executable.clone();
@@ -171,13 +173,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// The address behind the advertised one. Only a host's first process may have a proxy.
+    pub(super) fn listen_address(&self, member: Member) -> String {
+        let advertised = self.addresses.of(member);
+        match member == member.host() {
+            true => self.topology.listen_address(advertised),
+            false => advertised.to_owned(),
+        }
+    }
+
     /// The arguments of a process of a participant, with its listen address and its advertised one.
-    pub(super) fn participant_arguments(
-        &self,
-        member: Member,
-        addresses: (&str, &str),
-        data: &Path,
-    ) -> Vec<String> {
+    fn participant_arguments(&self, member: Member, addresses: (&str, &str), data: &Path) -> Vec<String> {
         let certificates = self.certificates.as_ref();
         let certificate = certificates.map(|made| made.of(&member.to_string()));
         let database = self.databases.get(&member).map(Database::url);
@@ -279,7 +285,7 @@ impl Cluster {
 
     /// The file in which a participant records its replies, on a disk without faults.
     pub(crate) fn reply_log(&self, member: Member) -> PathBuf {
-        self.log(member).with_extension("said")
+        self.log(member.host()).with_extension("said")
     }
 
     /// The process id, unless the process was killed and not restarted.
@@ -287,9 +293,9 @@ impl Cluster {
         self.processes.id(member)
     }
 
-    /// The process ids of all nodes, participants and database servers.
+    /// The process ids of all members and database servers.
     pub(crate) fn process_ids(&self) -> Vec<Option<u32>> {
-        let members = self.layout.members().map(|member| self.process(member));
+        let members = self.members().into_iter().map(|member| self.process(member));
         members
             .chain(self.databases.values().map(Database::process))
             .collect()
@@ -297,12 +303,16 @@ impl Cluster {
 
     /// Sends SIGKILL and waits for the exit.
     pub fn kill(&mut self, member: Member) -> Result<(), ClusterError> {
-        Ok(self.processes.kill(member)?)
+        self.processes.kill(member)?;
+        self.taps.remove(&member);
+        Ok(())
     }
 
     /// Sends SIGKILL to these processes and then waits for their exits. Fails if one had exited unexpectedly.
     pub fn kill_together(&mut self, members: &[Member]) -> Result<(), ClusterError> {
-        Ok(self.processes.kill_together(members)?)
+        self.processes.kill_together(members)?;
+        self.taps.retain(|agent, _| !members.contains(agent));
+        Ok(())
     }
 
     /// Records that the cause of a fault was just removed. Overwrites any earlier time.
@@ -340,9 +350,7 @@ impl Cluster {
             found.push((ClusterError::Ended { member, status }, excused));
             self.start_process(member)?;
         }
-        let second_processes = self.restart_exited_second_processes()?;
-        found.extend(second_processes.into_iter().map(|error| (error, false)));
-        for member in self.layout.members() {
+        for member in self.members() {
             // A fault that failed halfway may have left the process stopped.
             if self.process(member).is_none() {
                 self.start_process(member)?;
@@ -350,6 +358,14 @@ impl Cluster {
         }
         self.excused_exits.retain(|_, at_any_time| *at_any_time);
         Ok(found)
+    }
+
+    /// The exits that no fault excuses. Restarts nothing.
+    pub fn unexcused_exits(&mut self) -> Vec<ClusterError> {
+        let mut exits = self.ended();
+        exits.retain(|(member, _)| !self.take_excused_exit(*member));
+        let ended = |(member, status)| ClusterError::Ended { member, status };
+        exits.into_iter().map(ended).collect()
     }
 
     /// Sends SIGTERM.
@@ -383,10 +399,11 @@ impl Cluster {
             topology, processes, ..
         } = self;
         let started = topology.at(member, || Ok(processes.start_with(member, options)));
-        Ok(started.map_err(|source| ClusterError::Unusable {
+        started.map_err(|source| ClusterError::Unusable {
             what: format!("the network of {member}"),
             source,
-        })??)
+        })??;
+        self.start_tap(member)
     }
 
     /// Sends SIGSTOP.

@@ -37,13 +37,25 @@ impl Cluster {
         }
     }
 
-    /// The status of a participant, if it answers.
-    pub async fn store_status(&self, participant: u64) -> Option<wire::GetStatusReply> {
+    /// The status of a participant's process, if it answers.
+    pub async fn participant_status(&self, member: Member) -> Option<wire::GetStatusReply> {
+        if self.is_agent(member) {
+            return self.agent_status(member).await;
+        }
         let ask = |channel| async {
             let mut store = StoreClient::new(channel);
             store.get_status(wire::GetStatusRequest {}).await
         };
-        self.ask(Member::Participant(participant), ask).await
+        self.ask(member, ask).await
+    }
+
+    /// Whether a process answers on a new connection.
+    pub async fn answers(&self, member: Member) -> bool {
+        match member {
+            Member::Coordinator(node) => self.status(node).await.is_some(),
+            Member::Participant(_) | Member::Second(_) => self.participant_status(member).await.is_some(),
+            Member::Service(_) => self.service_answers(member).await,
+        }
     }
 
     /// The offset of a process's clock from the rig's, in milliseconds, if the process answers. The
@@ -53,7 +65,11 @@ impl Cluster {
         let asked = now_unix_ms()?;
         let reported = match member {
             Member::Coordinator(node) => self.status(node).await?.wall_clock_unix_ms,
-            Member::Participant(number) => self.store_status(number).await?.wall_clock_unix_ms,
+            _ if self.is_agent(member) => self.agent_clock_unix_ms(member).await?,
+            Member::Participant(_) | Member::Second(_) => {
+                self.participant_status(member).await?.wall_clock_unix_ms
+            }
+            Member::Service(_) => return None,
         };
         let (reported, answered) = (i64::try_from(reported).ok()?, now_unix_ms()?);
         // Widens the range by 1 ms at each end, because the readings are truncated to whole milliseconds.

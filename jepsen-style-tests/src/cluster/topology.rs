@@ -120,7 +120,7 @@ impl Topology {
     ) -> io::Result<T> {
         match self {
             Self::Loopback(_) => act(),
-            Self::Namespaces(network) => network.at(Host::Member(member), act),
+            Self::Namespaces(network) => network.at(Host::Member(member.host()), act),
         }
     }
 }

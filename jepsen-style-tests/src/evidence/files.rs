@@ -19,33 +19,23 @@ const PAGE: usize = 1000;
 /// Has to be called last, because no process runs afterwards. Unreadable files are recorded as missing
 /// evidence.
 pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
-    for member in cluster.layout().members() {
+    for member in cluster.members() {
         if let Err(error) = cluster.kill(member) {
             // The process may still be writing, so the files cannot be trusted to be complete.
             evidence.missing.push(error.to_string());
             return;
         }
     }
-    match cluster.kill_second_processes() {
-        Ok(seconds) => {
-            for (member, log) in seconds {
-                if let Err(error) = logs::read(evidence, member, &log) {
-                    let log = log.display();
-                    evidence
-                        .log_errors
-                        .push(format!("{member}: cannot read {log}: {error}"));
-                }
-            }
-        }
-        Err(error) => return evidence.missing.push(error.to_string()),
-    }
     let mut raft_logs = BTreeMap::new();
     let former = cluster.former().to_vec();
-    for member in cluster.layout().members().chain(former.iter().copied()) {
-        if let Err(error) = logs::read(evidence, member, &cluster.log(member)) {
+    for member in cluster.members().into_iter().chain(former.iter().copied()) {
+        if let Err(error) = logs::read(evidence, member.host(), &cluster.log(member)) {
             evidence
                 .log_errors
                 .push(format!("{member}: cannot read its log: {error}"));
+        }
+        if member != member.host() {
+            continue;
         }
         let data = cluster.data(member);
         if let Member::Coordinator(node) = member {
@@ -72,6 +62,10 @@ pub fn add_files(evidence: &mut Evidence, cluster: &mut Cluster) {
                 if has_shared_journal {
                     found.starts = replies.starts;
                     journal::add_logged_records(replies.records, found);
+                }
+                if found.has_agents {
+                    // An Abort that an agent acknowledges before the Prepare binds only that process.
+                    found.promised_after_end.clear();
                 }
                 found.decision_received_ms = replies.decision_times;
                 found.voted_yes = Some(replies.yes);

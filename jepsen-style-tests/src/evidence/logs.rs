@@ -9,8 +9,8 @@ use super::{Evidence, LogLine};
 use crate::cluster::Member;
 use crate::history::Tx;
 
-/// The text that the standard library prints for a panic.
-const PANIC: &str = "panicked at";
+/// The texts that the standard libraries of Rust and Go print for a panic that a process may survive.
+const PANICS: [&str; 2] = ["panicked at", "panic serving"];
 /// The messages that coordinators and participants log when they detect a protocol violation.
 const ALARMS: [&str; 4] = [
     "protocol violation; nothing was changed",
@@ -45,7 +45,7 @@ pub(super) fn read(evidence: &mut Evidence, member: Member, log: &Path) -> io::R
             member: member.to_string(),
             line: quote(&text),
         };
-        if text.contains(PANIC) && panics < MAX_LINES {
+        if PANICS.iter().any(|panic| text.contains(panic)) && panics < MAX_LINES {
             panics += 1;
             evidence.panics.push(log_line());
         }

@@ -74,7 +74,7 @@ impl Fault for Membership {
     ) -> BoxFuture<'a, Result<Option<FaultEffect>, NemesisError>> {
         async move {
             let participants: Vec<Member> = (1..=cluster.layout().participants)
-                .map(Member::Participant)
+                .flat_map(|number| cluster.targets_at(Member::Participant(number)))
                 .collect();
             for participant in participants {
                 // Without a restart the participant would have no current node's address after several

@@ -51,6 +51,24 @@ pub fn without_folders() -> Vec<Box<dyn Fault>> {
     apply_idle_mutant(faults.into_iter().flatten().collect())
 }
 
+/// The faults that do not apply to runs with agents, each with the reason.
+pub const NOT_WITH_AGENTS: [(&str, &str); 2] = [
+    ("old-copy-participant", "an agent has no disk"),
+    ("wiped-participant", "an agent has no disk"),
+];
+
+/// The faults that only runs with agents have.
+pub fn of_agents() -> Vec<Box<dyn Fault>> {
+    apply_idle_mutant(process::of_agents())
+}
+
+/// The faults for runs with agents. Disk faults affect only the nodes.
+pub fn with_agents() -> Vec<Box<dyn Fault>> {
+    let faults = [all(), of_databases(), of_agents()].into_iter().flatten();
+    let applies = |name| NOT_WITH_AGENTS.iter().all(|(excluded, _)| *excluded != name);
+    faults.filter(|fault| applies(fault.name())).collect()
+}
+
 fn apply_idle_mutant(faults: Vec<Box<dyn Fault>>) -> Vec<Box<dyn Fault>> {
     match mutants::is_on(Mutant::M30) {
         true => faults.into_iter().map(IdleFault::instead_of).collect(),

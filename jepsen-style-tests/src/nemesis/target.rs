@@ -20,6 +20,8 @@ pub(super) enum Target {
     Follower,
     /// One process among the participants.
     Participant,
+    /// All agents of one participant.
+    Agents,
     /// At least one node and one participant.
     Several,
     /// Every process.
@@ -52,10 +54,17 @@ impl Target {
     ) -> Result<Vec<Member>, NemesisError> {
         let leader = match self {
             Self::Leader | Self::Follower => Some(cluster.wait_for_leader(LEADER_TIMEOUT).await?),
-            Self::Participant | Self::Several | Self::All => None,
+            Self::Participant | Self::Agents | Self::Several | Self::All => None,
         };
-        self.draw(cluster.layout(), leader, random)
-            .ok_or_else(|| NemesisError::Other(format!("{self:?}: there are too few processes")))
+        let hosts = self.draw(cluster.layout(), leader, random);
+        let hosts =
+            hosts.ok_or_else(|| NemesisError::Other(format!("{self:?}: there are too few processes")))?;
+        let at_host = |host| match (self, cluster.targets_at(host)) {
+            (Self::Agents, _) => cluster.replicas(host),
+            (_, targets) if self == Self::All || targets.len() == 1 => targets,
+            (_, targets) => targets.sample(random, 1).copied().collect(),
+        };
+        Ok(hosts.into_iter().flat_map(at_host).collect())
     }
 
     fn draw(self, layout: Layout, leader: Option<u64>, random: &mut StdRng) -> Option<Vec<Member>> {
@@ -67,7 +76,7 @@ impl Target {
         Some(match self {
             Self::Leader => vec![leader?],
             Self::Follower => vec![nodes.into_iter().find(|node| Some(*node) != leader)?],
-            Self::Participant => vec![participants.pop()?],
+            Self::Participant | Self::Agents => vec![participants.pop()?],
             Self::Several => {
                 // At least one of each kind, and not all.
                 let mut members = vec![nodes.pop()?, participants.pop()?];

@@ -28,9 +28,9 @@ impl Diallers {
         if inodes("self").contains(&dialled) {
             return Some(Host::Clients);
         }
-        // A participant's second process listens at the next port.
+        // A participant's second process, its agents and its service listen at the next ports.
         let addresses = hosts.iter().flat_map(|(host, behind)| {
-            [0, 1].map(|next| (*host, SocketAddr::new(behind.ip(), behind.port() + next)))
+            (0..=6).map(|next| (*host, SocketAddr::new(behind.ip(), behind.port() + next)))
         });
         let listeners = addresses.filter_map(|(host, address)| Some((listener(address)?, host)));
         let listeners: BTreeMap<u64, Host> = listeners.collect();

@@ -23,7 +23,9 @@ impl Host {
         };
         match self {
             Self::Member(Member::Coordinator(node)) => Ipv4Addr::new(10, 77, 1, last(node)),
-            Self::Member(Member::Participant(number)) => Ipv4Addr::new(10, 77, 2, last(number)),
+            Self::Member(Member::Participant(number) | Member::Second(number) | Member::Service(number)) => {
+                Ipv4Addr::new(10, 77, 2, last(number))
+            }
             Self::Clients => Ipv4Addr::new(10, 77, 3, 1),
         }
     }

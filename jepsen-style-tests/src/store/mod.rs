@@ -12,6 +12,7 @@
 //! append to and read. The faults also need a `tap` that withholds and replays the coordinators' calls, and a
 //! `reply_log` of each vote. The [`bank` workload](crate::workload) is therefore only a way to use cells.
 
+mod agent_tap;
 mod backend;
 mod cells;
 pub(crate) mod database;
@@ -25,6 +26,7 @@ mod service;
 mod steps;
 mod tap;
 
+pub(crate) use agent_tap::AgentTap;
 pub use cells::{Cells, CellsError};
 pub(crate) use cells::{DECISION_TIME, LOCKED, is_lock_conflict};
 pub(crate) use process::CELLS;

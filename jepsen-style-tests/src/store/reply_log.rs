@@ -6,9 +6,10 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use tonic::Status;
-use unanimo_core::{Record, RequestHash, TransactionId};
+use unanimo_core::{Prepared, Record, RequestHash, Timestamp, TransactionId};
 use unanimo_harness::EventLog;
-use unanimo_proto::storage::decode_participant_record;
+use unanimo_proto::storage::{decode_participant_record, encode_participant_record};
+use unanimo_proto::{decode_members, v1};
 
 use crate::history::Tx;
 use crate::late::Reaction;
@@ -70,6 +71,19 @@ impl ReplyLog {
         self.append(transaction, &format!("promised {transaction} {digits}"));
     }
 
+    /// Records an agent's Yes as the promise that it stands for, with the generation that it names.
+    pub(super) fn note_vote_of_agent(&self, request: &v1::PrepareRequest, reply: &v1::PrepareReply) {
+        let Some(v1::prepare_reply::Vote::Yes(yes)) = &reply.vote else {
+            return;
+        };
+        // The high bits of a generation count the starts.
+        self.note_start((yes.generation >> 32) as u32);
+        match promise_of(request) {
+            Some((transaction, record)) => self.note_promise(transaction, &record),
+            None => tracing::warn!(?request, "an agent has voted Yes to a malformed Prepare"),
+        }
+    }
+
     /// Records the outcome of a prepared branch in a shared journal.
     pub(super) fn note_end(&self, transaction: TransactionId, is_committed: bool) {
         let word = if is_committed { "commit" } else { "abort" };
@@ -81,6 +95,25 @@ impl ReplyLog {
             tracing::warn!(%transaction, %error, "cannot record a branch event");
         }
     }
+}
+
+/// The record of a promise that is made now, in answer to this request.
+fn promise_of(request: &v1::PrepareRequest) -> Option<(TransactionId, Vec<u8>)> {
+    let transaction = request.transaction.parse().ok()?;
+    let now = SystemTime::UNIX_EPOCH.elapsed().ok()?.as_millis();
+    let now = Timestamp::from_unix_ms(now.try_into().ok()?);
+    let prepared = Prepared {
+        cluster: request.cluster.parse().ok()?,
+        members: decode_members("members", request.members.as_ref()).ok()?,
+        request_hash: RequestHash::from_bytes(request.request_hash[..].try_into().ok()?),
+        redo: bytes::Bytes::new(),
+        deadline: now,
+        prepared_at: now,
+        result: None,
+    };
+    let record = Record::Prepared(transaction, prepared);
+    let record = encode_participant_record(&request.participant.parse().ok()?, &record);
+    Some((transaction, record.to_vec()))
 }
 
 pub(crate) fn read(path: &Path) -> io::Result<BindingReplies> {

@@ -1,4 +1,4 @@
-//! The tap: an interceptor in front of a store's participant, with which faults record, hold and replay
+//! The tap: an interceptor in front of a store's participant or an agent, with which faults record, hold and replay
 //! calls.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
+use tonic::body::Body;
+use tonic::client::GrpcService;
 use tonic::{Request, Response, Status, Streaming};
-use unanimo_participant::Endpoint;
 use unanimo_proto::v1;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::v1::participant_server::{Participant, ParticipantServer};
@@ -31,6 +32,8 @@ const PAGE: usize = 500;
 pub(super) struct Tap {
     state: Arc<Mutex<TapState>>,
     replies: Option<Arc<ReplyLog>>,
+    /// The process id of the agent behind the tap. None for a store, whose own process has the tap.
+    agent: Option<u32>,
 }
 
 #[derive(Default)]
@@ -63,9 +66,9 @@ enum Arrival {
 
 /// The participant's service behind the tap.
 #[derive(Clone)]
-pub(super) struct TappedService {
+pub(super) struct TappedService<T> {
     tap: Tap,
-    inner: ParticipantClient<ParticipantServer<Endpoint>>,
+    inner: ParticipantClient<T>,
 }
 
 impl Tap {
@@ -77,6 +80,34 @@ impl Tap {
         }
     }
 
+    /// A tap that also records an agent's promises and outcomes, as far as its replies show them.
+    pub(super) fn of_agent(replies: Arc<ReplyLog>, process: u32) -> Self {
+        Self {
+            agent: Some(process),
+            ..Self::with_reply_log(replies)
+        }
+    }
+
+    fn agent_replies(&self) -> Option<&ReplyLog> {
+        self.agent.and(self.replies.as_deref())
+    }
+
+    /// Records the outcome that an agent has acknowledged. A replayed decision may be a false one.
+    fn note_outcome<A>(
+        &self,
+        transaction: &str,
+        is_replayed: bool,
+        is_commit: bool,
+        reply: &Result<A, Status>,
+    ) {
+        if let (Some(replies), Ok(transaction), false, Ok(_)) =
+            (self.agent_replies(), transaction.parse(), is_replayed, reply)
+        {
+            replies.note_decision(transaction);
+            replies.note_end(transaction, is_commit);
+        }
+    }
+
     fn note(&self, method: &str, transaction: &str, answer: &Reaction) -> Result<(), Status> {
         match &self.replies {
             Some(replies) => replies.note(method, transaction, answer),
@@ -85,7 +116,10 @@ impl Tap {
     }
 
     /// Wraps the participant's service in this tap.
-    pub(super) fn wrap(&self, service: ParticipantServer<Endpoint>) -> ParticipantServer<TappedService> {
+    pub(super) fn wrap<T>(&self, service: T) -> ParticipantServer<TappedService<T>>
+    where
+        T: GrpcService<Body, ResponseBody = Body>,
+    {
         let inner = ParticipantClient::new(service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -203,7 +237,10 @@ async fn reply_to_held<A>(silent: bool) -> Result<A, Status> {
 }
 
 #[tonic::async_trait]
-impl Participant for TappedService {
+impl<T> Participant for TappedService<T>
+where
+    T: GrpcService<Body, ResponseBody = Body, Future: Send> + Clone + Send + Sync + 'static,
+{
     type ExchangeStream = Answers<Participants>;
 
     async fn prepare(
@@ -216,8 +253,15 @@ impl Participant for TappedService {
             Arrival::Refused => return reply_to_held(false).await,
             Arrival::Unanswered => return reply_to_held(true).await,
         };
+        let asked = self
+            .tap
+            .agent_replies()
+            .map(|replies| (replies, request.get_ref().clone()));
         let reply = self.inner.clone().prepare(request).await;
         let answer = reply.map(Response::into_inner);
+        if let (Some((replies, asked)), Ok(answer)) = (asked, &answer) {
+            replies.note_vote_of_agent(&asked, answer);
+        }
         let reaction = Reaction::to_prepare(&answer);
         self.tap.note("Prepare", &transaction, &reaction)?;
         self.tap.record_reply(number, &reaction);
@@ -231,7 +275,9 @@ impl Participant for TappedService {
             Arrival::Refused => return reply_to_held(false).await,
             Arrival::Unanswered => return reply_to_held(true).await,
         };
+        let is_replayed = request.metadata().contains_key(LATE);
         let reply = self.inner.clone().commit(request).await;
+        self.tap.note_outcome(&transaction, is_replayed, true, &reply);
         let reaction = Reaction::to_decision(&reply);
         self.tap.note("Commit", &transaction, &reaction)?;
         self.tap.record_reply(number, &reaction);
@@ -245,7 +291,9 @@ impl Participant for TappedService {
             Arrival::Refused => return reply_to_held(false).await,
             Arrival::Unanswered => return reply_to_held(true).await,
         };
+        let is_replayed = request.metadata().contains_key(LATE);
         let reply = self.inner.clone().abort(request).await;
+        self.tap.note_outcome(&transaction, is_replayed, false, &reply);
         self.tap.record_reply(number, &Reaction::to_decision(&reply));
         reply
     }
@@ -285,7 +333,7 @@ impl tap_server::Tap for Tap {
         let calls = state.take();
         Ok(Response::new(tap::TakeReply {
             calls,
-            process: std::process::id(),
+            process: self.agent.unwrap_or_else(std::process::id),
             held: state.held,
         }))
     }

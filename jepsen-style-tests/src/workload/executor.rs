@@ -16,8 +16,8 @@ use unanimo_core::Members;
 use unanimo_proto::ErrorReason;
 use unanimo_transport::BadAddress;
 
-use super::{ClientCrash, ClientRequest, Request, Work};
-use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member};
+use super::{ClientCrash, ClientRequest, Request, Work, sdk};
+use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member, Services};
 use crate::history::{
     Action, Answer, CLIENT_CANCELLED, Call, PendingCall, Process, REFUSED_LATER, Recorder, Step, Style, Tx,
 };
@@ -41,6 +41,8 @@ pub struct Executor {
     changes: Option<watch::Receiver<Addresses>>,
     /// The address of each store, and the channel to it.
     pub(super) stores: BTreeMap<String, (String, Channel)>,
+    /// Takes the place of the stores in a run with agents.
+    pub(super) services: Option<Services>,
     pub(super) timeout: Duration,
 }
 
@@ -107,6 +109,7 @@ impl Executor {
             nodes,
             channels,
             stores,
+            services: cluster.services(),
             timeout,
             changes: None,
         })
@@ -170,6 +173,9 @@ impl Executor {
         if let Call::Query { node, .. } = &mut call {
             *node = self.current_node(*node);
         }
+        if self.services.is_some() {
+            sdk::allow_attempts(&mut call);
+        }
         let through = request.through.map(|node| self.current_node(node));
         let mut pending = self.recorder.invoke(process, call.clone());
         let outcome = match self
@@ -220,6 +226,20 @@ impl Executor {
         crash: Option<ClientCrash>,
     ) -> Result<Outcome, ExecutorError> {
         match call {
+            Call::Transact {
+                transaction,
+                style: Style::OneShot | Style::Attempts,
+                key,
+                steps,
+            } if let Some(services) = &self.services => {
+                let run = self.transact_at_service(services, (key.as_deref(), steps), transaction, pending);
+                Ok(unless_crashed(crash, run)
+                    .await
+                    .unwrap_or_else(unanswered_outcome))
+            }
+            Call::LookUp { key } if let Some(services) = &self.services => {
+                Ok(self.look_up_at_service(services, key, pending).await)
+            }
             Call::Transact {
                 transaction,
                 style: Style::OneShot,

@@ -61,40 +61,50 @@ impl Executor {
     /// Executes the steps in order. Consecutive steps at one participant are one visit, and usually one call.
     /// In some transactions the client calls only the first store, and each store calls the next.
     async fn execute(&self, transaction: &InteractiveTransaction, steps: &mut [Step]) -> Result<(), String> {
-        let mut visits = Vec::new();
-        for visit in steps.chunk_by(|one, next| one.participant == next.participant) {
+        let visits = steps.chunk_by(is_same_visit).count();
+        // A second visit of a participant would make the chain a cycle.
+        let members: BTreeSet<_> = steps.iter().map(|step| &step.participant).collect();
+        let is_nested =
+            members.len() == visits && transaction.transaction().as_u128().is_multiple_of(NESTED_IN);
+        for chain in steps.chunk_by_mut(|one, next| is_nested || is_same_visit(one, next)) {
+            let timeout = self.timeout / CALL_DIVISOR * chain.chunk_by(is_same_visit).count() as u32;
+            match &self.services {
+                Some(services) => services.execute(transaction, chain, timeout).await?,
+                None => self.call_store(transaction, chain, timeout).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Calls the store of the first step, which passes the other visits on. Fills in the values read.
+    async fn call_store(
+        &self,
+        transaction: &InteractiveTransaction,
+        chain: &mut [Step],
+        timeout: Duration,
+    ) -> Result<(), String> {
+        let mut onward = Vec::new();
+        for visit in chain.chunk_by(is_same_visit) {
             let participant = visit[0].participant.clone();
-            visits.push(Visit {
+            onward.push(Visit {
                 address: self.store(&participant)?.0.clone(),
                 participant,
                 steps: visit.iter().map(to_wire).collect(),
             });
         }
-        // A second visit of a participant would make the chain a cycle.
-        let members: BTreeSet<_> = visits.iter().map(|visit| &visit.participant).collect();
-        let is_nested =
-            members.len() == visits.len() && transaction.transaction().as_u128().is_multiple_of(NESTED_IN);
-        let depth = if is_nested { visits.len().max(1) } else { 1 };
-        let mut unread = steps.iter_mut();
-        for chain in visits.chunks(depth) {
-            let Visit {
-                participant, steps, ..
-            } = chain[0].clone();
-            let onward = chain[1..].to_vec();
-            let mut request = tonic::Request::new(ExecuteRequest { steps, onward });
-            request.set_timeout(self.timeout / CALL_DIVISOR * chain.len() as u32);
-            let mut store = StoreClient::new(transaction.channel(self.store(&participant)?.1.clone()));
-            let reply = store.execute(request).await;
-            let reply = reply.map_err(|status| format!("{participant}: {status}"))?;
-            let mut cells = reply.into_inner().read.into_iter();
-            for step in unread
-                .by_ref()
-                .take(chain.iter().map(|visit| visit.steps.len()).sum())
-            {
-                if let Action::Read { number, list } = &mut step.action {
-                    let cell = cells.next().ok_or("the reply lacks a read")?;
-                    (*number, *list) = (Some(cell.number), Some(cell.list));
-                }
+        let Visit {
+            participant, steps, ..
+        } = onward.remove(0);
+        let mut request = tonic::Request::new(ExecuteRequest { steps, onward });
+        request.set_timeout(timeout);
+        let mut store = StoreClient::new(transaction.channel(self.store(&participant)?.1.clone()));
+        let reply = store.execute(request).await;
+        let reply = reply.map_err(|status| format!("{participant}: {status}"))?;
+        let mut cells = reply.into_inner().read.into_iter();
+        for step in chain {
+            if let Action::Read { number, list } = &mut step.action {
+                let cell = cells.next().ok_or("the reply lacks a read")?;
+                (*number, *list) = (Some(cell.number), Some(cell.list));
             }
         }
         Ok(())
@@ -104,6 +114,10 @@ impl Executor {
         let store = self.stores.get(participant);
         store.ok_or_else(|| format!("there is no participant {participant}"))
     }
+}
+
+fn is_same_visit(one: &Step, next: &Step) -> bool {
+    one.participant == next.participant
 }
 
 /// Abandons the transaction, which is a definite failure, because it cannot commit without a Commit request.

@@ -21,6 +21,7 @@ mod keys;
 mod money;
 mod register;
 mod request;
+mod sdk;
 #[cfg(test)]
 mod tests;
 
@@ -76,6 +77,25 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(contention::OVERLOAD),
         Box::new(register::RegisterWorkload::default()),
     ]
+}
+
+/// The workloads that do not run with agents, each with the reason.
+pub const NOT_WITH_AGENTS: [(&str, &str); 2] = [
+    (
+        "overload",
+        "its bursts would wait for the service's connections, and never reach the leader",
+    ),
+    (
+        "register",
+        "it chooses the ids of its transactions, which only one-shot transactions allow",
+    ),
+];
+
+/// The workloads for runs with agents.
+pub fn with_agents() -> Vec<Box<dyn Workload>> {
+    let mut workloads = all();
+    workloads.retain(|workload| NOT_WITH_AGENTS.iter().all(|(name, _)| *name != workload.name()));
+    workloads
 }
 
 /// A random choice among kinds of operations, in percent.

@@ -87,6 +87,7 @@ async fn run_once(folder: &Path, is_selected: fn(&str) -> bool, without_folders:
         },
         databases: vec![Product::Postgres, Product::Mariadb],
         without_folders,
+        sdk: false,
         plain_text: false,
         segment_mib: None,
         workload: workloads.find(|workload| workload.name() == "bank").unwrap(),

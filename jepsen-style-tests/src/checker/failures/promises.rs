@@ -14,6 +14,11 @@ impl Checker for Promises {
         "V7: the journal of a participant has a prepare record for every Yes and a terminal record for every acknowledged Commit"
     }
 
+    /// Does not apply to agents, whose replies would be compared with themselves.
+    fn applies(&self, case: &Case<'_>) -> bool {
+        !case.evidence.participants.values().any(|found| found.has_agents)
+    }
+
     fn check(&self, case: &Case<'_>) -> Findings {
         let mut findings = Findings::new(self);
         for (name, found) in needs::journals(case, &mut findings) {
@@ -67,6 +72,14 @@ mod tests {
         let mut run = SyntheticRun::with_transfers();
         run.participant("p2").terminal.remove(&tx(1));
         run.assert(&Promises, &["acknowledged_commit_lost"]);
+    }
+
+    #[test]
+    fn agents_are_not_judged() {
+        let mut run = SyntheticRun::with_transfers();
+        assert!(Promises.applies(&run.case()));
+        run.participant("p1").has_agents = true;
+        assert!(!Promises.applies(&run.case()));
     }
 
     #[test]

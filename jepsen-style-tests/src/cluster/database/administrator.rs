@@ -8,7 +8,7 @@ use unanimo_mariadb::mysql_async::{self, Conn};
 use unanimo_postgres::tokio_postgres::{self, NoTls, SimpleQueryMessage};
 
 use super::foreign_connections::ForeignConnections;
-use super::{Database, DatabaseError, DatabaseServer, Product};
+use super::{Database, DatabaseError, DatabaseServer, Product, SERVICE};
 use crate::cluster::error::QueryError;
 
 /// Timeout of a statement.
@@ -29,9 +29,28 @@ impl Database {
     pub fn drop_user(&self, user: &str) -> Result<(), DatabaseError> {
         let statement = match self.product() {
             Product::Postgres => format!("drop role {user}"),
-            Product::Mariadb => format!("drop user {user}"),
+            Product::Mariadb | Product::Mysql => format!("drop user {user}"),
         };
         self.query(&statement).map(drop)
+    }
+
+    /// Gives the tables and routines of the agents' earlier user to the current one, as the agent's manual
+    /// says. On MariaDB and MySQL the new agents do that.
+    pub fn take_over_from(&self, earlier: &str) -> Result<(), DatabaseError> {
+        if self.product() != Product::Postgres {
+            return Ok(());
+        }
+        let reassign = format!(
+            "begin; set local lock_timeout = '1s'; reassign owned by {earlier} to {}; drop owned by {earlier}; commit",
+            self.user()
+        );
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            match self.query(&reassign) {
+                Err(_) if Instant::now() < deadline => {}
+                ended => return ended.map(drop),
+            }
+        }
     }
 
     /// The number of connections of the participant's current database user.
@@ -39,27 +58,34 @@ impl Database {
         let user = self.user();
         let list = match self.product() {
             Product::Postgres => format!("select pid from pg_stat_activity where usename = '{user}'"),
-            Product::Mariadb => {
+            Product::Mariadb | Product::Mysql => {
                 format!("select id from information_schema.processlist where user = '{user}'")
             }
         };
         Ok(self.query(&list)?.len())
     }
 
-    /// Terminates the participant's connections, and returns their number.
+    /// Terminates the connections of the participant and its service, and returns their number.
     pub fn end_connections(&self) -> Result<usize, DatabaseError> {
         let user = self.user();
+        let users = format!("('{user}', '{SERVICE}')");
+        let list = format!("select id from information_schema.processlist where user in {users}");
         match self.product() {
             Product::Postgres => {
                 let end = format!(
-                    "select pg_terminate_backend(pid) from pg_stat_activity where usename = '{user}'"
+                    "select pg_terminate_backend(pid) from pg_stat_activity where usename in {users}"
                 );
                 Ok(self.query(&end)?.len())
             }
             Product::Mariadb => {
-                let count = self.count_connections()?;
-                self.query(&format!("kill user {user}"))?;
+                let count = self.query(&list)?.len();
+                self.query(&format!("kill user {user}; kill user {SERVICE}"))?;
                 Ok(count)
+            }
+            Product::Mysql => {
+                // The kill fails for a connection that has ended meanwhile.
+                let ids = self.query(&list)?.into_iter().flatten().flatten();
+                Ok(ids.filter(|id| self.query(&format!("kill {id}")).is_ok()).count())
             }
         }
     }
@@ -77,44 +103,31 @@ impl Database {
     /// Rolls back a prepared transaction by hand. False if the server does not have it prepared.
     pub fn roll_back(&self, transaction: TransactionId) -> Result<bool, DatabaseError> {
         let deadline = Instant::now() + TIMEOUT;
-        match self.product() {
-            Product::Postgres => {
-                let find =
-                    format!("select gid from pg_prepared_xacts where position('{transaction}' in gid) > 0");
-                loop {
-                    let Some(gid) = first_text(&self.query(&find)?, 0) else {
-                        return Ok(false);
-                    };
-                    match self.query(&format!("rollback prepared '{gid}'")) {
-                        Ok(_) => return Ok(true),
-                        // Retries until the deadline, because the rollback fails while the participant is
-                        // committing the transaction.
-                        Err(error) if Instant::now() > deadline => return Err(error),
-                        Err(_) => {}
-                    }
-                }
+        let Some(id) = self.find_prepared(transaction)? else {
+            return Ok(false);
+        };
+        if self.product() == Product::Mariadb {
+            // While the connection that prepared the transaction is open, no other connection can roll it
+            // back.
+            self.close_connections(deadline)?;
+            // The server detaches the transaction in two steps, and a rollback between them has no effect.
+            std::thread::sleep(DETACH_DELAY);
+        }
+        let roll_back = match self.product() {
+            Product::Postgres => format!("rollback prepared {id}"),
+            Product::Mariadb | Product::Mysql => format!("xa rollback {id}"),
+        };
+        // Retries until the deadline, because the rollback fails while the participant is committing the
+        // transaction.
+        while let Err(error) = self.query(&roll_back) {
+            if self.find_prepared(transaction)?.is_none() {
+                return Ok(false);
             }
-            Product::Mariadb => {
-                let Some(id) = self.xa_id(transaction)? else {
-                    return Ok(false);
-                };
-                // While the connection that prepared the transaction is open, no other connection can roll it
-                // back.
-                self.close_connections(deadline)?;
-                // The server detaches the transaction in two steps, and a rollback between them has no
-                // effect.
-                std::thread::sleep(DETACH_DELAY);
-                while let Err(error) = self.query(&format!("xa rollback {id}")) {
-                    if self.xa_id(transaction)?.is_none() {
-                        return Ok(false);
-                    }
-                    if Instant::now() > deadline {
-                        return Err(error);
-                    }
-                }
-                Ok(true)
+            if Instant::now() > deadline {
+                return Err(error);
             }
         }
+        Ok(true)
     }
 
     /// Ends the participant's connections to MariaDB, and waits until they have left the process list.
@@ -134,14 +147,43 @@ impl Database {
         Ok(())
     }
 
-    /// The id of a prepared transaction at MariaDB, as SQL.
-    fn xa_id(&self, transaction: TransactionId) -> Result<Option<String>, DatabaseError> {
-        // The server lists ids in hexadecimal.
-        let bytes = transaction.to_string().into_bytes();
-        let name: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        let rows = self.query("xa recover format = 'SQL'")?;
-        let mut ids = rows.into_iter().filter_map(|row| row.into_iter().nth(3)?);
-        Ok(ids.find(|id| id.to_lowercase().contains(&name)))
+    /// The ids of the server's prepared transactions, as SQL.
+    pub fn prepared(&self) -> Result<Vec<String>, DatabaseError> {
+        let list = match self.product() {
+            Product::Postgres => "select quote_literal(gid) from pg_prepared_xacts",
+            Product::Mariadb => "xa recover format = 'SQL'",
+            Product::Mysql => "xa recover convert xid",
+        };
+        let id = |mut row: Row| match self.product() {
+            Product::Postgres | Product::Mariadb => row.pop()?,
+            Product::Mysql => mysql_xa_id(&row),
+        };
+        let ids: Option<_> = self.query(list)?.into_iter().map(id).collect();
+        ids.ok_or_else(|| DatabaseError::Query(format!("a row of `{list}` is unreadable").into()))
+    }
+
+    /// The id under which the server has a transaction prepared, as SQL.
+    pub fn find_prepared(&self, transaction: TransactionId) -> Result<Option<String>, DatabaseError> {
+        // MariaDB and MySQL list ids in hexadecimal.
+        let names = [transaction.to_string(), hex::encode(transaction.to_string())];
+        let mut ids = self.prepared()?.into_iter();
+        Ok(ids.find(|id| names.iter().any(|name| id.to_lowercase().contains(name))))
+    }
+
+    /// The name, number and list of each cell.
+    pub fn cells(&self) -> Result<Vec<Row>, DatabaseError> {
+        self.query("select name, number, list from cells")
+    }
+
+    /// The transaction and the record of each call that a service has applied, in order.
+    pub fn effects_as_text(&self) -> Result<Vec<Row>, DatabaseError> {
+        let record = match self.product() {
+            Product::Postgres => "convert_from(steps, 'UTF8')",
+            Product::Mariadb | Product::Mysql => "steps",
+        };
+        self.query(&format!(
+            "select transaction, {record} from effects order by number"
+        ))
     }
 
     /// Removes the committed effects of a transaction that changed only this cell.
@@ -161,8 +203,14 @@ impl Database {
     }
 }
 
-fn first_text(rows: &[Row], column: usize) -> Option<String> {
-    rows.first()?.get(column)?.clone()
+/// Converts a row of MySQL's `xa recover convert xid`, which has both parts of the id in one column.
+fn mysql_xa_id(row: &Row) -> Option<String> {
+    let [Some(format), Some(length), _, Some(data)] = &row[..] else {
+        return None;
+    };
+    let digits = data.strip_prefix("0x")?;
+    let (global, branch) = digits.split_at_checked(2 * length.parse::<usize>().ok()?)?;
+    Some(format!("X'{global}', X'{branch}', {format}"))
 }
 
 /// Runs a query on a thread of its own, because the calling thread may already be inside a tokio runtime. The

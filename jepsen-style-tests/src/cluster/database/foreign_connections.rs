@@ -77,6 +77,6 @@ async fn connect(product: Product, url: &str) -> Option<Box<dyn Any>> {
             tokio::spawn(connection);
             Some(Box::new(client))
         }
-        Product::Mariadb => Some(Box::new(Conn::from_url(url).await.ok()?)),
+        Product::Mariadb | Product::Mysql => Some(Box::new(Conn::from_url(url).await.ok()?)),
     }
 }

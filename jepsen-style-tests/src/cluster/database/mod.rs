@@ -16,8 +16,10 @@ pub use administrator::Row;
 pub use foreign_connections::ForeignConnections;
 
 /// A server's connection limit. A participant may have two processes, each with up to 25 connections plus one
-/// for each status query.
-const CONNECTIONS: &str = "60";
+/// for each status query, and a service with 16.
+const CONNECTIONS: &str = "76";
+/// The database user of a service.
+const SERVICE: &str = "service";
 
 /// A database product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -26,6 +28,8 @@ pub enum Product {
     Postgres,
     /// MariaDB.
     Mariadb,
+    /// MySQL, whose `mysqld` has to be in PATH.
+    Mysql,
 }
 
 /// The private database server of a participant. Dropping it kills the server and removes its data; a copy of
@@ -68,14 +72,18 @@ impl Database {
                 ];
                 DatabaseServer::Postgres(PostgresServer::start(&folder, &settings)?)
             }
-            Product::Mariadb => {
+            Product::Mariadb | Product::Mysql => {
+                let flavor = match product {
+                    Product::Mysql => Flavor::MySql,
+                    Product::Mariadb | Product::Postgres => Flavor::MariaDb,
+                };
                 let settings = [
                     ("max-connections", CONNECTIONS),
                     ("innodb-buffer-pool-size", "32M"),
                     // Row locks only: with gap locks, transactions without a common cell would conflict.
                     ("transaction-isolation", "READ-COMMITTED"),
                 ];
-                DatabaseServer::MariaDb(MariaDbServer::start_as(Flavor::MariaDb, &folder, &settings)?)
+                DatabaseServer::MariaDb(MariaDbServer::start_as(flavor, &folder, &settings)?)
             }
         };
         let mut database = Self {
@@ -86,16 +94,17 @@ impl Database {
         };
         database.query(match product {
             Product::Postgres => POSTGRES,
-            Product::Mariadb => MARIADB,
+            Product::Mariadb | Product::Mysql => MARIADB,
         })?;
         database.add_user()?;
         Ok(database)
     }
 
-    /// Whether the server is PostgreSQL or MariaDB.
+    /// Whether the server is PostgreSQL, MariaDB or MySQL.
     pub fn product(&self) -> Product {
         match &self.server {
             DatabaseServer::Postgres(_) => Product::Postgres,
+            DatabaseServer::MariaDb(server) if server.flavor() == Flavor::MySql => Product::Mysql,
             DatabaseServer::MariaDb(_) => Product::Mariadb,
         }
     }
@@ -156,7 +165,15 @@ impl Database {
 
     /// The participant's connection string.
     pub fn url(&self) -> String {
-        let user = self.user();
+        self.url_of(&self.user())
+    }
+
+    /// The connection string of the participant's service.
+    pub(super) fn service_url(&self) -> String {
+        self.url_of(SERVICE)
+    }
+
+    fn url_of(&self, user: &str) -> String {
         match &self.server {
             DatabaseServer::Postgres(server) => {
                 server
@@ -172,15 +189,16 @@ impl Database {
     }
 
     /// Creates the participant's next user. On PostgreSQL every user is a member of the role that owns the
-    /// cells.
+    /// cells, and of the service's, whose tickets an agent ends.
     pub(super) fn add_user(&mut self) -> Result<(), DatabaseError> {
         self.user += 1;
         let user = self.user();
+        let with_password =
+            format!("create user {user} identified by '{user}'; grant all on main.* to {user}");
         let create = match self.product() {
-            Product::Postgres => format!("create role {user} login in role {OWNER}"),
-            Product::Mariadb => {
-                format!("create user {user} identified by '{user}'; grant all on main.* to {user}")
-            }
+            Product::Postgres => format!("create role {user} login in role {OWNER}, {SERVICE}"),
+            Product::Mariadb => with_password,
+            Product::Mysql => format!("{with_password}; grant xa_recover_admin on *.* to {user}"),
         };
         self.query(&create).map(drop)
     }
@@ -256,12 +274,22 @@ impl Cluster {
     /// Creates a new database user for the next start of a participant. Returns the name of the previous
     /// user, which still exists.
     pub fn rotate_user(&mut self, member: Member) -> Result<String, ClusterError> {
+        let has_agents = self.has_agents();
         let earlier = self.at_database(member, |database| {
             let earlier = database.user();
             database.add_user()?;
+            if has_agents && database.product() == Product::Postgres {
+                // An agent's user owns its tables. docs/operations/agent.md has these steps.
+                database.query(&format!(
+                    "grant {earlier}, pg_signal_backend to {}",
+                    database.user()
+                ))?;
+            }
             Ok(earlier)
         })?;
-        self.set_program(member, false)?;
+        for replica in self.replicas(member) {
+            self.set_program(replica, false)?;
+        }
         Ok(earlier)
     }
 }

@@ -93,7 +93,11 @@ impl Fault for Clock {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             let target = Target::any_one(cluster.layout(), random);
-            let member = target.member(cluster, random).await?;
+            let member = match target.member(cluster, random).await? {
+                // Go reads the clock without libc, so libfaketime has no effect on a service.
+                service @ Member::Service(_) => service.host(),
+                member => member,
+            };
             let clock = restart_with_fake_clock(cluster, member).await?;
             if let (Target::Leader, Member::Coordinator(node)) = (target, member) {
                 cluster.transfer_leader(node).await?;

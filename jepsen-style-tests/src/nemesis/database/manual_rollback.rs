@@ -8,15 +8,14 @@ use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
-use unanimo_client::AnswerWhen;
-use unanimo_client::{Decision, Operation};
-use unanimo_core::{ClusterId, ParticipantId, RequestHash};
+use unanimo_client::{AnswerWhen, Client, Decision, Operation};
+use unanimo_core::{ClusterId, ParticipantId, Record, RequestHash, TransactionId};
 use unanimo_proto::v1::CommitRequest;
 use unanimo_proto::v1::participant_client::ParticipantClient;
 
 use super::{Fault, FaultEffect, HEALTHY_TIMEOUT, NemesisError, Response, replies};
 use crate::cluster::{CLUSTER, Caller, Cluster, Database, Member, Product};
-use crate::history::Tx;
+use crate::history::{self, Action, Tx};
 use crate::nemesis::messages::{channels, late, send_hold};
 use crate::network::{Host, Rule};
 use crate::store::encode_steps;
@@ -121,7 +120,7 @@ impl Fault for ManualRollback {
 fn preparing_participants(cluster: &Cluster) -> Vec<Member> {
     let prepares = |member: &Member| {
         let product = cluster.database(*member).map(Database::product);
-        product == Some(Product::Postgres) || !cluster.has_shared_journal(*member)
+        product == Some(Product::Postgres) || cluster.has_agents() || !cluster.has_shared_journal(*member)
     };
     cluster.with_databases().into_iter().filter(prepares).collect()
 }
@@ -132,6 +131,10 @@ async fn settle(
     member: Member,
     transaction: Tx,
 ) -> Result<Result<(), tonic::Status>, NemesisError> {
+    if cluster.has_agents() {
+        let settled = cluster.settle(member, transaction.0).await;
+        return Ok(settled.map_err(|error| tonic::Status::unknown(error.to_string())));
+    }
     let mut settled = Err(tonic::Status::not_found("the participant has no process"));
     for channel in channels(cluster, &Caller::Client, member)? {
         let settle = SettleRequest {
@@ -153,7 +156,7 @@ async fn acknowledges_commit(
     member: Member,
     transaction: Tx,
 ) -> Result<bool, NemesisError> {
-    let commit = commit_request(member, transaction)?;
+    let commit = commit_request(cluster, member, transaction)?;
     for channel in channels(cluster, &Caller::Node, member)? {
         let mut client = ParticipantClient::new(channel);
         for _ in 0..2 {
@@ -172,7 +175,7 @@ async fn repeat_commit(
     member: Member,
     transaction: Tx,
 ) -> Result<Result<(), tonic::Status>, NemesisError> {
-    let commit = commit_request(member, transaction)?;
+    let commit = commit_request(cluster, member, transaction)?;
     let deadline = Instant::now() + REPORT_TIMEOUT;
     for channel in channels(cluster, &Caller::Node, member)? {
         let mut client = ParticipantClient::new(channel);
@@ -187,9 +190,17 @@ async fn repeat_commit(
     Ok(Ok(()))
 }
 
-fn commit_request(member: Member, transaction: Tx) -> Result<CommitRequest, NemesisError> {
+fn commit_request(cluster: &Cluster, member: Member, transaction: Tx) -> Result<CommitRequest, NemesisError> {
     let (participant, operation) = branch(member)?;
-    let hash = RequestHash::of_branches([(&participant, &operation)]);
+    // The hash of a request with a ticket is known only from its Prepare.
+    let promised = replies(cluster, member)?
+        .records
+        .into_iter()
+        .find_map(|record| match record {
+            Record::Prepared(promised, prepared) if promised == transaction.0 => Some(prepared.request_hash),
+            _ => None,
+        });
+    let hash = promised.unwrap_or_else(|| RequestHash::of_branches([(&participant, &operation)]));
     Ok(CommitRequest {
         cluster: CLUSTER.to_owned(),
         transaction: transaction.to_string(),
@@ -210,6 +221,40 @@ fn branch(member: Member) -> Result<(ParticipantId, Operation), NemesisError> {
     Ok((member.to_string().parse().map_err(to_nemesis_error)?, operation))
 }
 
+/// Runs a transaction on the fault's cell. The inner error says why it has aborted.
+async fn commit(
+    cluster: &Cluster,
+    client: &Client,
+    member: Member,
+) -> Result<Result<TransactionId, String>, NemesisError> {
+    let (transaction, decision) = match cluster.services() {
+        None => {
+            let transaction = client.new_transaction();
+            let submitted = client.submit(transaction, vec![branch(member)?], SUBMIT_TIMEOUT);
+            (transaction, submitted.await.map_err(to_nemesis_error)?)
+        }
+        Some(services) => {
+            let begun = client.begin(SUBMIT_TIMEOUT).await.map_err(to_nemesis_error)?;
+            let mut steps = [history::Step {
+                participant: member.to_string(),
+                cell: CELL.to_owned(),
+                action: Action::Add { delta: 1, floor: 0 },
+            }];
+            if let Err(error) = services.execute(&begun, &mut steps, SUBMIT_TIMEOUT).await {
+                return Ok(Err(error));
+            }
+            (
+                begun.transaction(),
+                begun.commit(SUBMIT_TIMEOUT).await.map_err(to_nemesis_error)?,
+            )
+        }
+    };
+    Ok(match decision {
+        Decision::Commit => Ok(transaction),
+        Decision::Abort(reason) => Err(format!("{transaction} was aborted: {reason}")),
+    })
+}
+
 /// Submits a transaction whose only member is this participant. After the decision to commit, while the
 /// Commit message is held back, rolls the prepared branch back at the database server.
 async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<Tx, NemesisError> {
@@ -220,20 +265,12 @@ async fn commit_and_roll_back(cluster: &mut Cluster, member: Member) -> Result<T
         .map_err(to_nemesis_error)?;
     let deadline = Instant::now() + SUBMIT_TIMEOUT;
     loop {
-        let transaction = client.new_transaction();
-        let branches = vec![branch(member)?];
-        match client
-            .submit(transaction, branches, SUBMIT_TIMEOUT)
-            .await
-            .map_err(to_nemesis_error)?
-        {
-            Decision::Commit => {}
-            Decision::Abort(reason) if Instant::now() > deadline => {
-                return Err(to_nemesis_error(format!("{transaction} was aborted: {reason}")));
-            }
+        let transaction = match commit(cluster, &client, member).await? {
+            Ok(transaction) => transaction,
+            Err(aborted) if Instant::now() > deadline => return Err(to_nemesis_error(aborted)),
             // Retries, because the database server may temporarily lack a resource.
-            Decision::Abort(_) => continue,
-        }
+            Err(_) => continue,
+        };
         // Cuts the participant's network, because an inquiry could return the decision before the
         // administrator's rollback.
         cluster.network().set_all(Host::Member(member), Rule::cut());

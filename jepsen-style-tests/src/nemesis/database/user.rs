@@ -32,9 +32,11 @@ impl Fault for UserRotation {
         async move {
             let member = pick_member(cluster, random)?;
             let earlier = cluster.rotate_user(member)?;
-            cluster.kill_together(&[member])?;
-            cluster.start_process(member)?;
-            cluster.start_second(member)?;
+            let replicas = cluster.replicas(member);
+            cluster.kill_together(&replicas)?;
+            for replica in replicas {
+                cluster.start_process(replica)?;
+            }
             self.rotated = Some((member, earlier));
             Ok(format!(
                 "kill -9 of {member}, restarted with another database user"
@@ -53,7 +55,11 @@ impl Fault for UserRotation {
             };
             cluster.note_healed();
             cluster.wait_until_healthy(HEALTHY_TIMEOUT).await?;
+            let has_agents = cluster.has_agents();
             let connections = cluster.at_database(member, |database| {
+                if has_agents {
+                    database.take_over_from(&earlier)?;
+                }
                 database.drop_user(&earlier)?;
                 database.count_connections()
             })?;

@@ -54,7 +54,11 @@ fn disk_of(cluster: &Cluster, member: Member) -> Result<&Disk, NemesisError> {
 
 /// A random process and its process id: the leader, another node or a participant, with equal probability.
 async fn one_process(cluster: &Cluster, random: &mut StdRng) -> Result<(Member, u32), NemesisError> {
-    let target = Target::any_one(cluster.layout(), random);
+    let target = match Target::any_one(cluster.layout(), random) {
+        // Agents and services have no disks.
+        Target::Participant if cluster.has_agents() => Target::Leader,
+        target => target,
+    };
     one_of(cluster, target, random).await
 }
 

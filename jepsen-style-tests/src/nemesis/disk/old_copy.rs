@@ -97,7 +97,7 @@ impl Fault for OldCopy {
                 "kill -9 of {member} (process {process}); it is restarted, and later gets an old copy of {}",
                 match member {
                     Member::Coordinator(_) => "its log",
-                    Member::Participant(_) => "its data folder",
+                    _ => "its data folder",
                 }
             ))
         }
@@ -189,7 +189,7 @@ pub(super) async fn outcome(
     // Reads the journal before the newest data replaces it.
     let written = match member {
         Member::Participant(_) => written_since(old.map(FolderCopy::copied), &cluster.data(member)),
-        Member::Coordinator(_) => Ok(None),
+        _ => Ok(None),
     };
     newest.restore().await.map_err(failed(member))?;
     let (response, description) = match (
@@ -257,7 +257,7 @@ fn journal(data: &Path) -> io::Result<ParticipantEvidence> {
 fn part(member: Member) -> &'static str {
     match member {
         Member::Coordinator(_) => "log",
-        Member::Participant(_) => "",
+        _ => "",
     }
 }
 

@@ -66,6 +66,7 @@ impl Fault for PowerLoss {
             self.off.clear();
             let members = match self.all {
                 false => vec![one_process(cluster, random).await?.0],
+                true if cluster.has_agents() => cluster.layout().nodes().map(Member::Coordinator).collect(),
                 true => cluster.layout().members().collect(),
             };
             let lost = self.cut_power(cluster, &members).await;

@@ -17,8 +17,8 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use unanimo_transport::{MAX_MESSAGE_BYTES, never_sent, not_sent};
 
+use super::TIMEOUT;
 use super::answers::{Answers, MessageAnswer, MessageSituation};
-use super::{TIMEOUT, channel, nodes, participants};
 use crate::cluster::{Caller, Cluster, Member};
 use crate::late::{DeliveryKind, LateAnswers, Reaction};
 use crate::nemesis::{Fault, FaultEffect, NemesisError};
@@ -75,7 +75,10 @@ impl Fault for Garbage {
             let mut noise = vec![0; random.random_range(1..20_000)];
             random.fill_bytes(&mut noise);
             let noise = Bytes::from(noise);
-            let members = nodes(cluster).into_iter().chain(participants(cluster));
+            let members = cluster
+                .layout()
+                .members()
+                .flat_map(|host| cluster.targets_at(host));
             let sent = members.map(|member| send_garbage(cluster, member, noise.clone()));
             let mut answers = Answers::default();
             for answered in futures::future::join_all(sent).await {
@@ -111,7 +114,12 @@ async fn send_garbage(
         transaction: None,
         answer,
     };
-    let address = cluster.addresses().of(to);
+    // Not through the tap of an agent, which would refuse the garbage itself.
+    let address = &cluster.own_address(to);
+    let channel = |method: &str| {
+        let channel = cluster.connections().channel(&sender(to, method), to, address);
+        channel.map_err(|error| NemesisError::Other(error.to_string()))
+    };
     let broken = [PREFACE, &noise].concat();
     let broken_tls = [TLS_RECORD, &noise].concat();
     let half_a_frame = [PREFACE, &[0, 0x40, 0, 0, 0, 0, 0, 0, 0, 1]].concat();
@@ -127,21 +135,22 @@ async fn send_garbage(
     }
     let methods: &[(&str, &str)] = match to {
         Member::Coordinator(_) => &COORDINATOR,
-        Member::Participant(_) => &PARTICIPANT,
+        Member::Participant(_) | Member::Second(_) => &PARTICIPANT,
+        Member::Service(_) => &[],
     };
     let oversized = Bytes::from(vec![0; MAX_MESSAGE_BYTES + 1]);
     for (method, path) in methods {
-        let channel = channel(cluster, &sender(to, method), to)?;
+        let channel = channel(method)?;
         let path = PathAndQuery::from_static(path);
         let bodies = [Bytes::from_static(TRUNCATED), noise.clone()];
         for body in bodies {
             answers.push((*method, call(channel.clone(), path.clone(), body).await));
         }
     }
-    let (method, path) = methods[0];
-    let channel = channel(cluster, &sender(to, method), to)?;
-    let path = PathAndQuery::from_static(path);
-    answers.push(("too large", call(channel, path, oversized).await));
+    if let Some((method, path)) = methods.first() {
+        let path = PathAndQuery::from_static(path);
+        answers.push(("too large", call(channel(method)?, path, oversized).await));
+    }
     answers.push(("afterwards", check_health(cluster, to).await));
     Ok(answers.into_iter().map(answer).collect())
 }
@@ -150,7 +159,7 @@ async fn send_garbage(
 /// the malformed message.
 fn sender(to: Member, method: &str) -> Caller {
     match (to, method) {
-        (Member::Participant(_), _) | (_, "Raft.Vote" | "Raft.Append") => Caller::Node,
+        (Member::Participant(_) | Member::Second(_), _) | (_, "Raft.Vote" | "Raft.Append") => Caller::Node,
         (_, "Inquire" | "Register") => Caller::Participant(Member::Participant(1).to_string()),
         (_, "RemoveNode") => Caller::Operator,
         _ => Caller::Client,
@@ -195,13 +204,7 @@ async fn call(channel: Channel, path: PathAndQuery, body: Bytes) -> Reaction {
 
 /// Checks that a process still serves.
 async fn check_health(cluster: &Cluster, member: Member) -> Reaction {
-    let healthy = async {
-        let serves = async || match member {
-            Member::Coordinator(node) => cluster.status(node).await.is_some(),
-            Member::Participant(number) => cluster.store_status(number).await.is_some(),
-        };
-        while !serves().await {}
-    };
+    let healthy = async { while !cluster.answers(member).await {} };
     match tokio::time::timeout(HEALTH_TIMEOUT, healthy).await {
         Ok(()) => Reaction::Nothing("serves".to_owned()),
         Err(_) => Reaction::Died,

@@ -122,13 +122,9 @@ impl LimitedProcess {
         let Self { member, limit, .. } = *self;
         let current_limit = file_limit(self.process);
         // Probes the limit with a new connection, for which the process needs a new file descriptor.
-        let status = async {
-            match member {
-                Member::Coordinator(node) => cluster.status(node).await.is_some(),
-                Member::Participant(number) => cluster.store_status(number).await.is_some(),
-            }
-        };
-        let answers = timeout(CONNECT_TIMEOUT, status).await.unwrap_or(false);
+        let answers = timeout(CONNECT_TIMEOUT, cluster.answers(member))
+            .await
+            .unwrap_or(false);
         if cluster.exit_status(member)?.is_some() {
             return Ok(None);
         }

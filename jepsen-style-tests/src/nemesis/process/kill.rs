@@ -28,13 +28,12 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
         Target::Several,
         Target::All,
     ];
-    targets
-        .into_iter()
-        .map(|target| {
-            let killed = Vec::new();
-            Box::new(Kill { target, killed }) as Box<dyn Fault>
-        })
-        .collect()
+    targets.map(of).into()
+}
+
+pub(super) fn of(target: Target) -> Box<dyn Fault> {
+    let killed = Vec::new();
+    Box::new(Kill { target, killed })
 }
 
 impl Fault for Kill {
@@ -42,6 +41,7 @@ impl Fault for Kill {
         match self.target {
             Target::Leader => "kill-leader",
             Target::Participant => "kill-participant",
+            Target::Agents => "kill-agents",
             Target::Follower => "kill-follower",
             Target::Several => "kill-several",
             Target::All => "kill-all",
@@ -53,6 +53,8 @@ impl Fault for Kill {
             Target::Leader | Target::Participant | Target::Several => random.random_range(200..3000),
             // Long enough to check that the other nodes keep committing.
             Target::Follower => random.random_range(200..5500),
+            // Up to beyond the deadlines of the prepared tickets.
+            Target::Agents => random.random_range(200..7000),
             Target::All => random.random_range(0..1500),
         })
     }

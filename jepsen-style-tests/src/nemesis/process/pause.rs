@@ -53,12 +53,21 @@ pub(super) fn all() -> Vec<Box<dyn Fault>> {
         .collect()
 }
 
+pub(super) fn of_agents() -> Box<dyn Fault> {
+    Box::new(Pause {
+        target: Target::Agents,
+        length: Length::Usual,
+        paused: Vec::new(),
+    })
+}
+
 impl Fault for Pause {
     fn name(&self) -> &'static str {
         match (self.target, self.length) {
             (Target::Leader, Length::Usual) => "pause-leader",
             (Target::Leader, Length::Long) => "pause-leader-long",
             (Target::Participant, _) => "pause-participant",
+            (Target::Agents, _) => "pause-agents",
             (Target::Follower, _) => "pause-follower",
             (Target::Several, _) => "pause-several",
             (Target::All, _) => "pause-all",

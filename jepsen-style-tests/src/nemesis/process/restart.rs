@@ -1,4 +1,4 @@
-//! Restarts every coordinator and each participant's first process in sequence with SIGTERM. Each has to exit
+//! Restarts every process but the second ones of stores in sequence with SIGTERM. Each has to exit
 //! with 0, and the cluster has to be healthy before the next restart.
 
 use std::time::Duration;
@@ -37,7 +37,8 @@ impl Fault for RollingRestart {
     ) -> BoxFuture<'a, Result<String, NemesisError>> {
         async move {
             self.evidence.clear();
-            let mut members: Vec<_> = cluster.layout().members().collect();
+            let hosts = cluster.layout().members();
+            let mut members: Vec<_> = hosts.flat_map(|host| cluster.targets_at(host)).collect();
             members.shuffle(random);
             for member in members {
                 let before = cluster.process(member);

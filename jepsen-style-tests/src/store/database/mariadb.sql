@@ -1,13 +1,16 @@
--- The cells of a store on MariaDB.
+-- The cells of a store on MariaDB or MySQL.
 
 -- The user of another program on the same server.
 create user guest;
+-- The user of the service beside agents.
+create user service identified by 'service';
+grant select, insert, update, execute on main.* to service;
 
 create table cells (
     name varchar(64) character set ascii collate ascii_bin primary key,
     number bigint not null default 0,
     -- The values, separated by commas.
-    list text not null default '',
+    list text not null default (''),
     -- Incremented by each lock, because after a crash the server restores the locks of changed rows only.
     locked bigint not null default 0,
     -- The transaction that has reserved the cell.

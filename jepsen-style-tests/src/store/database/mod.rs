@@ -33,7 +33,7 @@ fn list_to_text(list: &[u64]) -> String {
     values.join(",")
 }
 
-fn list_from_text(text: &str) -> Result<Vec<u64>, BoxError> {
+pub(crate) fn list_from_text(text: &str) -> Result<Vec<u64>, BoxError> {
     let values = text.split(',').filter(|value| !value.is_empty());
     Ok(values.map(str::parse).collect::<Result<_, _>>()?)
 }

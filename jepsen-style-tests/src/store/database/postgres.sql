@@ -3,6 +3,8 @@
 create role store;
 -- The user of another program on the same server.
 create role guest login;
+-- The user of the service beside agents.
+create role service login in role store;
 grant create on schema public to store;
 
 create table cells (
