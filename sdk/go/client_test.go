@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"example.com/unanimo"
 )
@@ -77,6 +78,37 @@ func TestFailoverRepeatsTheRequestAndPinsTheCluster(t *testing.T) {
 	request := `"a \"b\""{"branches":{"wallet":1},"timeout_ms":15000}`
 	if got := []string{<-seen, <-seen, <-seen, <-seen}; !slices.Equal(got, []string{request, request, request, "c1" + request}) {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestASilentNodeIsLeftLongBeforeTheRequestsTimeout(t *testing.T) {
+	silent := func(_ http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		<-r.Context().Done()
+	}
+	client := connect(t, silent, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"outcome": "committed"}`) })
+	// The first node would get 16 seconds for its decision.
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	defer cancel()
+	if _, err := client.Submit(ctx, unanimo.Options{}, unanimo.Branches{"wallet": 1}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestASlowNodeThatAnswersProbesKeepsItsRequest(t *testing.T) {
+	probed := make(chan struct{}, 100)
+	slow := func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			probed <- struct{}{}
+			return
+		}
+		for range 3 {
+			<-probed
+		}
+		io.WriteString(w, `{"outcome": "committed"}`)
+	}
+	if _, err := connect(t, slow).Submit(t.Context(), unanimo.Options{}, unanimo.Branches{"wallet": 1}); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -19,12 +19,19 @@ import (
 const (
 	identityHeader = "unanimo-cluster-identity"
 	maxAnswerBytes = 16 << 20
+	// probeInterval is how long a request waits before its node is probed, and probeTimeout how long the probe does.
+	probeInterval = time.Second
+	probeTimeout  = time.Second
 )
+
+var errSilent = errors.New("the node has fallen silent")
 
 // nodes sends requests to a cluster. After 503, 429 or no answer it repeats the unchanged request at the next node.
 type nodes struct {
 	transport *http.Transport
 	urls      []string
+	// replies counts those of each node.
+	replies   []atomic.Uint64
 	preferred atomic.Int64
 	// identity is that of the first answer. A cluster that was restored since then refuses it.
 	identity atomic.Pointer[string]
@@ -69,7 +76,7 @@ func (n *nodes) send(ctx context.Context, r request) (*answer, *sendError) {
 	uncertain := false
 	for try := 0; ; try++ {
 		index := n.preferred.Load()
-		answer, failure := n.sendTo(ctx, n.urls[index], r, body)
+		answer, failure := n.sendTo(ctx, index, r, body)
 		if failure == nil {
 			return answer, nil
 		}
@@ -88,9 +95,14 @@ func (n *nodes) send(ctx context.Context, r request) (*answer, *sendError) {
 	}
 }
 
-func (n *nodes) sendTo(ctx context.Context, url string, r request, body []byte) (*answer, *sendError) {
+func (n *nodes) sendTo(ctx context.Context, index int64, r request, body []byte) (*answer, *sendError) {
+	url := n.urls[index]
 	ctx, cancel := context.WithTimeout(ctx, r.patience)
 	defer cancel()
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
+	watching := ctx
+	defer time.AfterFunc(probeInterval, func() { giveUp(n.watch(watching, index)) }).Stop()
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	outgoing, err := n.build(ctx, url, r, body)
@@ -101,6 +113,7 @@ func (n *nodes) sendTo(ctx context.Context, url string, r request, body []byte) 
 	if err != nil {
 		return nil, &sendError{error: fmt.Errorf("%s: %w", url, err), uncertain: connected.Load(), repeat: true}
 	}
+	n.replies[index].Add(1)
 	defer response.Body.Close()
 	received, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
 	if err != nil {
@@ -117,6 +130,38 @@ func (n *nodes) sendTo(ctx context.Context, url string, r request, body []byte) 
 		n.identity.CompareAndSwap(nil, &identity)
 	}
 	return result, nil
+}
+
+// watch probes a node until it gives no answer, or ctx ends. A decision may take long, but a node that is paused or cut
+// off must not hold a request for that time: the transaction's tickets would expire although the other nodes are well.
+func (n *nodes) watch(ctx context.Context, index int64) error {
+	for {
+		// An overloaded node may be slow with the probe, but it replies to other requests meanwhile.
+		before := n.replies[index].Load()
+		silent := !n.answers(ctx, n.urls[index]) && n.replies[index].Load() == before
+		if silent || !sleep(ctx, probeInterval) {
+			return errSilent
+		}
+	}
+}
+
+// answers sends a request that the node answers by itself. Any status will do.
+func (n *nodes) answers(ctx context.Context, url string) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	probe, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/v1/openapi.yaml", nil)
+	if err != nil {
+		return false
+	}
+	response, err := n.transport.RoundTrip(probe)
+	if err != nil {
+		// A node that refuses new connections, as at its shutdown, may still answer the request that it has.
+		return ctx.Err() == nil
+	}
+	// The connection is reused only after the whole body.
+	io.Copy(io.Discard, io.LimitReader(response.Body, maxAnswerBytes))
+	response.Body.Close()
+	return true
 }
 
 func (n *nodes) build(ctx context.Context, url string, r request, body []byte) (*http.Request, error) {
