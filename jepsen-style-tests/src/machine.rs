@@ -62,7 +62,7 @@ mod tests {
     #[test]
     fn the_list_is_complete_and_marks_unsupported_faults() {
         let list = list();
-        for fault in nemesis::all().into_iter().chain(nemesis::of_databases()) {
+        for fault in nemesis::all().into_iter().chain(nemesis::with_agents()) {
             let line = list
                 .lines()
                 .find(|line| line.split_whitespace().next() == Some(fault.name()))

@@ -9,7 +9,7 @@ use unanimo_transport::BadAddress;
 use super::{Caller, Cluster, Member};
 
 /// Port offsets from the participant's address. On the loopback interface, the proxy of the first process has
-/// reserved these ports. An agent also has those of `sdk`.
+/// reserved these ports. An agent also has those of `agents`.
 const SECOND_PORT: u16 = 2;
 const SERVICE_PORT: u16 = 7;
 

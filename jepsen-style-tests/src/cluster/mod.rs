@@ -7,12 +7,14 @@
 //! - A [`Topology`] puts each process into a network namespace or behind a proxy, so that a fault can cut the
 //!   link between any two.
 //! - Each process may have a [`Disk`] of its own, which a fault can fill or shut down.
+//! - With an [`Sdk`], each participant is two agents and a service.
 //! - A fault may excuse the exit of a process. Any other exit is a finding.
 //! - Each fault starts from a healthy cluster, which [`Cluster::wait_until_healthy`] defines.
 //!
 //! A wait that times out returns an error here, unlike those that tests take from `unanimo-harness`, which
 //! panic. A run in which the cluster does not recover still has to collect its evidence and write its report.
 
+mod agents;
 mod companions;
 mod config;
 mod connections;

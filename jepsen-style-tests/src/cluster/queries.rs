@@ -54,7 +54,7 @@ impl Cluster {
         match member {
             Member::Coordinator(node) => self.status(node).await.is_some(),
             Member::Participant(_) | Member::Second(_) => self.participant_status(member).await.is_some(),
-            Member::Service(_) => self.service_answers(member).await,
+            Member::Service(_) => self.get(self.addresses.of(member), "/ready").await.is_some(),
         }
     }
 

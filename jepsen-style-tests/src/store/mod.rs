@@ -5,7 +5,8 @@
 //! lock timeout, which also resolves deadlocks. Each commit stores its steps under the transaction's id, in
 //! the same batch as the change, as evidence of the effect.
 //!
-//! The cells are in the store's data folder, or in a database.
+//! The cells are in the store's data folder, or in a database. Beside agents, the Go program in `service` takes
+//! the place of the store, with the same tables and the same tap.
 //!
 //! The store is not the reference bank of `examples/bank-transfer`, because balances show too little. A total
 //! is the same in whichever order transfers ran, so the check of isolation needs lists that transactions

@@ -16,7 +16,7 @@ use unanimo_core::Members;
 use unanimo_proto::ErrorReason;
 use unanimo_transport::BadAddress;
 
-use super::{ClientCrash, ClientRequest, Request, Work, sdk};
+use super::{ClientCrash, ClientRequest, Request, Work};
 use crate::cluster::{Addresses, CLUSTER, Caller, Cluster, Connections, Member, Services};
 use crate::history::{
     Action, Answer, CLIENT_CANCELLED, Call, PendingCall, Process, REFUSED_LATER, Recorder, Step, Style, Tx,
@@ -173,8 +173,15 @@ impl Executor {
         if let Call::Query { node, .. } = &mut call {
             *node = self.current_node(*node);
         }
-        if self.services.is_some() {
-            sdk::allow_attempts(&mut call);
+        if let (
+            Some(_),
+            Call::Transact {
+                style, key: Some(_), ..
+            },
+        ) = (&self.services, &mut call)
+        {
+            // An SDK repeats attempts under every key, which the checkers learn from the style.
+            *style = Style::Attempts;
         }
         let through = request.through.map(|node| self.current_node(node));
         let mut pending = self.recorder.invoke(process, call.clone());

@@ -14,7 +14,7 @@ use unanimo_core::error_chain;
 use super::Executor;
 use super::executor::Outcome;
 use crate::cluster::Services;
-use crate::history::{Answer, Call, FinalAnswer, PendingCall, Step, Style, Tx};
+use crate::history::{Answer, FinalAnswer, PendingCall, Step, Tx};
 
 /// Pause after a refused connection, which would otherwise make a client spin.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -42,16 +42,6 @@ enum SdkOutcome {
     /// The call has committed nothing.
     Failed,
     Unknown,
-}
-
-/// An SDK repeats attempts under every key, which the checkers learn from the style.
-pub(super) fn allow_attempts(call: &mut Call) {
-    if let Call::Transact {
-        style, key: Some(_), ..
-    } = call
-    {
-        *style = Style::Attempts;
-    }
 }
 
 impl Executor {

@@ -205,7 +205,9 @@ pub(super) fn about(
         );
     }
     let members = members_of(prepare);
-    let is_interactive = prepare.request_hash == RequestHash::of_members(&members).as_bytes()[..];
+    // Also with tickets, a Commit that names only the members repeats the request.
+    let hash = prepare.request_hash[..].try_into().map(RequestHash::from_bytes);
+    let is_interactive = hash.is_ok_and(|hash| hash.is_of_members(&members));
     let delivery = match is_interactive {
         true => DeliveryKind::Again,
         false => DeliveryKind::WithAnotherRequest,
