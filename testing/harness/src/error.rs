@@ -41,6 +41,9 @@ pub enum ProcessError {
         /// The exit status.
         status: ExitStatus,
     },
+    /// A server of the run cannot be killed or restarted.
+    #[error(transparent)]
+    Server(#[from] ServerError),
     /// A deadline passed.
     #[error("timed out after {within:?}: {what}")]
     TimedOut {

@@ -33,6 +33,7 @@
 //! A cluster is made of parts that also work alone: [`Processes`] starts and signals programs, [`PortBlock`]
 //! reserves their ports, [`NodeConfig`] is the configuration of a node, and [`Certificates`] runs
 //! `unanimo cert`. An [`EventLog`] keeps what a process has recorded, even if the process is killed.
+//! The module [`faults`] kills and restarts processes and servers under load.
 //!
 //! # Servers
 //!
@@ -95,10 +96,11 @@ pub use coordinators::{
 };
 pub use error::{ProcessError, ServerError};
 pub use ports::{NoFreePorts, PortBlock};
-pub use processes::Processes;
 pub use processes::child::{Program, StartOptions};
 pub use processes::event_log::EventLog;
+pub use processes::shared_server::SharedServer;
 pub use processes::tree::children_of;
+pub use processes::{Process, Processes};
 pub use servers::debezium::DebeziumServer;
 pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};

@@ -3,6 +3,8 @@
 #![cfg(feature = "coordinator")]
 #![allow(clippy::unwrap_used)]
 
+mod killer;
+
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;

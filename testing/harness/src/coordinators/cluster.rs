@@ -142,6 +142,11 @@ impl<R: Copy + Ord + Display> Cluster<R> {
         self.nodes.keys().copied().collect()
     }
 
+    /// The role of a node's process.
+    pub fn role_of(&self, node: u64) -> R {
+        (self.role_of)(node)
+    }
+
     /// The address of a node, as `host:port`.
     pub fn address(&self, node: u64) -> &str {
         &self.nodes[&node].address

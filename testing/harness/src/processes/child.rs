@@ -138,12 +138,6 @@ impl ChildProcess {
     pub(crate) fn log(&self) -> &Path {
         &self.log
     }
-
-    pub(crate) fn log_tail(&self) -> String {
-        let tail = read_tail(&self.log).unwrap_or_else(|error| format!("(unreadable: {error})"));
-        let lines: Vec<&str> = tail.lines().collect();
-        lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
-    }
 }
 
 impl Drop for ChildProcess {
@@ -156,6 +150,13 @@ impl Drop for ChildProcess {
 
 fn not_running() -> io::Error {
     io::Error::other("the process is not running")
+}
+
+/// The last lines of a log.
+pub(crate) fn log_tail(log: &Path) -> String {
+    let tail = read_tail(log).unwrap_or_else(|error| format!("(unreadable: {error})"));
+    let lines: Vec<&str> = tail.lines().collect();
+    lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
 }
 
 fn read_tail(path: &Path) -> io::Result<String> {
@@ -215,13 +216,13 @@ mod tests {
             environment: Vec::new(),
         };
         for (lines, next) in [(1, Some(options)), (2, None)] {
-            wait_until_blocking("the start", || child.log_tail().lines().count() == lines);
+            wait_until_blocking("the start", || log_tail(child.log()).lines().count() == lines);
             child.kill().unwrap();
             if let Some(options) = next {
                 child.start(&options).unwrap();
             }
         }
-        assert_eq!(child.log_tail(), "started\nstarted2");
+        assert_eq!(log_tail(child.log()), "started\nstarted2");
     }
 
     #[test]
@@ -230,7 +231,7 @@ mod tests {
         let mut child = shell(folder.path(), "for i in $(seq 30); do echo $i; done; exit 3");
         wait_until_blocking("the exit", || child.exit_status().unwrap().is_some());
         assert_eq!(child.exit_status().unwrap().unwrap().code(), Some(3));
-        let tail = child.log_tail();
+        let tail = log_tail(child.log());
         let lines: Vec<&str> = tail.lines().collect();
         assert_eq!((lines.len(), lines[0], lines[19]), (20, "11", "30"));
     }

@@ -5,10 +5,12 @@
 
 pub(crate) mod child;
 pub(crate) mod event_log;
+pub(crate) mod shared_server;
 pub(crate) mod tree;
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::error::Error;
+use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -17,10 +19,28 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use crate::{ProcessError, Program, StartOptions};
-use child::ChildProcess;
+use crate::{PATIENCE, ProcessError, Program, SharedServer, StartOptions};
+use child::{ChildProcess, log_tail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The usual roles of a cluster's processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Process<S = &'static str> {
+    /// A coordinator node, by its id.
+    Coordinator(u64),
+    /// A service or a server, by its name.
+    Service(S),
+}
+
+impl<S: Display> Display for Process<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Coordinator(node) => write!(f, "coordinator-{node}"),
+            Self::Service(name) => name.fmt(f),
+        }
+    }
+}
 
 /// Processes with their logs and data in one folder, each named after its role. Dropping the set kills the
 /// processes and waits for them to exit.
@@ -28,6 +48,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Processes<R> {
     folder: PathBuf,
     children: BTreeMap<R, ChildProcess>,
+    // Dropped last, so that the services end before the servers that they use.
+    servers: BTreeMap<R, SharedServer>,
 }
 
 impl<R: Copy + Ord + Display> Processes<R> {
@@ -36,6 +58,7 @@ impl<R: Copy + Ord + Display> Processes<R> {
         Self {
             folder: folder.to_owned(),
             children: BTreeMap::new(),
+            servers: BTreeMap::new(),
         }
     }
 
@@ -61,6 +84,17 @@ impl<R: Copy + Ord + Display> Processes<R> {
             Some(child) => child.program = program,
             None => drop(self.children.insert(role, ChildProcess::new(program, log))),
         }
+    }
+
+    /// Adds a running server, so that faults can hit it, and its log is among the [tails](Self::log_tails).
+    /// The other methods know only processes.
+    pub fn add_server(&mut self, role: R, server: impl Into<SharedServer>) {
+        self.servers.insert(role, server.into());
+    }
+
+    /// The server with this role, if there is one.
+    pub fn server(&self, role: R) -> Option<SharedServer> {
+        self.servers.get(&role).cloned()
     }
 
     /// Removes a process and kills it if it runs. Its data and log remain.
@@ -190,13 +224,23 @@ impl<R: Copy + Ord + Display> Processes<R> {
         }
     }
 
+    /// Like [`wait_until_ready`](Self::wait_until_ready) with [`PATIENCE`], and an error quotes the logs.
+    pub async fn wait_until<T>(
+        &mut self,
+        poll: impl AsyncFnMut() -> Result<T, String>,
+    ) -> Result<T, Box<dyn Error + Send + Sync>> {
+        let waited = self.wait_until_ready(PATIENCE, poll).await;
+        waited.map_err(|error| format!("{error}\n{}", self.log_tails()).into())
+    }
+
     /// The last lines of every log, for the report of a failure.
     pub fn log_tails(&self) -> String {
-        let tail = |(role, child): (&R, &ChildProcess)| {
-            let (log, tail) = (child.log().display(), child.log_tail());
-            format!("--- {role}: the end of {log}\n{tail}\n")
+        let children = self.children.iter().map(|(role, child)| (role, child.log()));
+        let servers = self.servers.iter().map(|(role, server)| (role, server.log()));
+        let tail = |(role, log): (&R, &Path)| {
+            format!("--- {role}: the end of {}\n{}\n", log.display(), log_tail(log))
         };
-        self.children.iter().map(tail).collect()
+        children.chain(servers).map(tail).collect()
     }
 
     fn check_one(&mut self, role: R) -> Result<(), ProcessError> {
