@@ -41,7 +41,8 @@
 //! private broker: [`KafkaBroker`], [`NatsServer`], [`PubSubServer`], [`RabbitMqServer`], [`RedisServer`] or
 //! [`SqsServer`]. A [`PrometheusServer`] scrapes the metrics of the processes, and a [`DebeziumServer`]
 //! streams a database's changes to Kafka. [`fresh_folder`] names a folder for a server. [`python_with`]
-//! installs packages from PyPI, usually in [`target_tmp`].
+//! installs packages from PyPI, usually in [`target_tmp`]. A program whose user chooses the database takes a
+//! [`DatabaseServer`].
 //!
 //! # Tests
 //!
@@ -101,6 +102,7 @@ pub use processes::event_log::EventLog;
 pub use processes::shared_server::SharedServer;
 pub use processes::tree::children_of;
 pub use processes::{Process, Processes};
+pub use servers::database::{DatabaseProduct, DatabaseServer};
 pub use servers::debezium::DebeziumServer;
 pub use servers::kafka_broker::{KafkaBroker, KafkaListener};
 pub use servers::mariadb::{Flavor, MariaDbServer};

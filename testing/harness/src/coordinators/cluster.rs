@@ -214,22 +214,30 @@ impl<R: Copy + Ord + Display> Cluster<R> {
     /// Writes the configuration of a node that is not running, and starts it with its existing data.
     pub fn start_node(&mut self, node: u64) -> Result<(), ProcessError> {
         let (role, setup) = ((self.role_of)(node), self.nodes[&node].clone());
-        let config = NodeConfig {
-            cluster: &self.options.name,
-            node,
-            listen: &setup.address,
-            data: &self.processes.data(role),
-            peers: setup.peers.unwrap_or_else(|| self.peers()),
-            settings: setup.settings,
-        };
-        let file = self.processes.write_config(role, config)?;
-        let config = vec!["--config".to_owned(), file.display().to_string()];
+        let config = vec![
+            "--config".to_owned(),
+            self.configure_node(node)?.display().to_string(),
+        ];
         let program = Program {
             executable: setup.executable,
             arguments: [setup.subcommand, config, setup.arguments].concat(),
         };
         self.processes.set_program(role, program);
         self.processes.start(role)
+    }
+
+    /// Writes the configuration of a node without starting it, and returns the file's path.
+    pub fn configure_node(&self, node: u64) -> Result<PathBuf, ProcessError> {
+        let (role, setup) = ((self.role_of)(node), &self.nodes[&node]);
+        let config = NodeConfig {
+            cluster: &self.options.name,
+            node,
+            listen: &setup.address,
+            data: &self.processes.data(role),
+            peers: setup.peers.clone().unwrap_or_else(|| self.peers()),
+            settings: setup.settings.clone(),
+        };
+        self.processes.write_config(role, config)
     }
 
     /// Starts the cluster's program with these arguments, as a process that is not running.
@@ -270,19 +278,12 @@ impl<R: Copy + Ord + Display> Cluster<R> {
     ) -> Result<GetStatusReply, ClusterError> {
         let client = self.status_client()?;
         let client = &client;
-        let poll = move || async move {
-            let leader = client.leader().await.ok_or("there is no leader")?;
-            for name in names {
-                if !leader.participants.iter().any(|known| known.participant == *name) {
-                    return Err(format!("{name} is not registered"));
-                }
-            }
-            Ok(leader)
-        };
+        let poll = move || client.check_registered(names);
         Ok(self.processes.wait_until_ready(within, poll).await?)
     }
 
-    fn peers(&self) -> Vec<(u64, String)> {
+    /// The ids and addresses of all nodes.
+    pub fn peers(&self) -> Vec<(u64, String)> {
         self.nodes().into_iter().zip(self.coordinators()).collect()
     }
 }

@@ -75,6 +75,30 @@ impl StatusClient {
         None
     }
 
+    /// The status of the leader, if the participants with these names have registered. Otherwise says what is
+    /// missing.
+    pub async fn check_registered(&self, names: &[&str]) -> Result<GetStatusReply, String> {
+        let leader = self.leader().await.ok_or("there is no leader")?;
+        for name in names {
+            if !leader.participants.iter().any(|known| known.participant == *name) {
+                return Err(format!("{name} is not registered"));
+            }
+        }
+        Ok(leader)
+    }
+
+    /// The status of the leader, if no transaction is in flight and every decision is delivered. Otherwise
+    /// says what is missing.
+    pub async fn check_idle(&self) -> Result<GetStatusReply, String> {
+        let leader = self.leader().await.ok_or("there is no leader")?;
+        match (leader.in_flight, leader.completing) {
+            (0, 0) => Ok(leader),
+            (in_flight, completing) => Err(format!(
+                "the leader has {in_flight} transactions in flight and {completing} decisions to deliver"
+            )),
+        }
+    }
+
     /// Whether every node follows the leader, and has all entries that the leader has applied. Only then does
     /// the cluster go on at once if any one node is killed.
     pub async fn all_caught_up(&self) -> bool {

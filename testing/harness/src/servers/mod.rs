@@ -1,6 +1,7 @@
 //! Private servers for tests and examples: databases, brokers and Prometheus, each with a folder and a port
 //! of its own.
 
+pub(crate) mod database;
 pub(crate) mod debezium;
 mod java;
 pub(crate) mod kafka_broker;
