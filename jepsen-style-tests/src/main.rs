@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bank_transfer::arguments::BankArguments;
+use bank_transfer::banks::process::BankArguments;
 use bank_transfer::command::serve_bank;
 use clap::{Args, Parser, Subcommand};
 use jepsen_style_tests::checker::Verdict;

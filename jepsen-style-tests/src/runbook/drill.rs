@@ -1,7 +1,7 @@
 //! The state and the commands that all steps share.
 
-use bank_transfer::cluster::Role;
 use bank_transfer::cluster::faults::InjectedFaults;
+use bank_transfer::cluster::{Role, STOP_TIMEOUT};
 use reference_bank::BankName;
 use serde_json::Value;
 
@@ -21,12 +21,12 @@ pub(super) struct Drill<'a> {
 
 impl Drill<'_> {
     pub(super) fn print_event(&self, step: &str) {
-        self.traffic.print_event(step);
+        self.traffic.progress.print_step(step);
     }
 
     /// The address of a member. `unanimo` finds the leader through any member.
     pub(super) fn any_node(&self) -> String {
-        let newest = self.deployment.addresses().pop();
+        let newest = self.deployment.coordinators().pop();
         newest.unwrap_or_else(|| unreachable!("the cluster has a node"))
     }
 
@@ -59,7 +59,7 @@ impl Drill<'_> {
     /// the status.
     pub(super) async fn settle(&mut self) -> Result<Value, Problem> {
         let operator = &self.operator;
-        let nodes = self.deployment.addresses();
+        let nodes = self.deployment.coordinators();
         let healthy = async || {
             let status = operator.status(&nodes).await?;
             let members = status["nodes"].as_array().map_or(0, Vec::len);
@@ -91,14 +91,11 @@ impl Drill<'_> {
 
     /// Shuts a bank down gracefully. Its count of violations is saved first, because a restart resets it.
     pub(super) async fn stop_bank(&mut self, bank: BankName) -> Result<(), Problem> {
-        let role = Role::Bank(bank);
+        let role = Role::bank(bank);
         let observer = self.deployment.observer()?;
-        let connected = async || match observer.statistics(role).await {
-            Some(_) => Ok(()),
-            None => Err(format!("{bank} does not answer")),
-        };
+        let connected = async || observer.statistics(role).await;
         self.deployment.until(connected).await?;
         self.injected.save_violation_count(&observer, role).await;
-        Ok(self.deployment.stop(role).await?)
+        Ok(self.deployment.stop(role, STOP_TIMEOUT).await?)
     }
 }

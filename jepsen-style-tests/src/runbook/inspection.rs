@@ -9,7 +9,7 @@ impl Drill<'_> {
     /// Checks that `unanimo status` reports every node and both banks as healthy.
     pub(super) async fn check_status(&mut self) -> Result<(), Problem> {
         self.print_event("an operator checks the cluster's status");
-        let nodes = self.deployment.addresses();
+        let nodes = self.deployment.coordinators();
         let status: Vec<&str> = ["status"]
             .into_iter()
             .chain(nodes.iter().map(String::as_str))

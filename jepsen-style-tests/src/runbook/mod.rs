@@ -21,21 +21,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use bank_transfer::CLUSTER;
 use bank_transfer::checks::audit;
-use bank_transfer::checks::collect::{collect, early_promises, load_accounts};
+use bank_transfer::checks::collect::{collect, early_promises, load_accounts, read_bank_files};
 use bank_transfer::checks::in_doubt::InDoubtTimes;
-use bank_transfer::cluster::database::Databases;
+use bank_transfer::cluster::APPLICATION;
 use bank_transfer::cluster::faults::InjectedFaults;
-use bank_transfer::cluster::{APPLICATION, CLUSTER, NODES};
 use bank_transfer::command::{Folder, conclude};
 use bank_transfer::report::{Findings, Report};
+use bank_transfer::run::with_logs;
 use bank_transfer::workload::load::Load;
 use bank_transfer::workload::progress::Progress;
 use clap::Args;
 use reference_bank::BankName;
 use reference_bank::transfer::SubmittedTransfer;
 use unanimo_client::{Decision, TransactionId};
-use unanimo_core::error_chain;
 use unanimo_program::until_terminated;
 use unanimo_transport::{Clock as _, SystemClock};
 
@@ -49,7 +49,7 @@ use traffic::Traffic;
 const SEED: u64 = 1;
 
 /// Why the drill ended early: a process failed, or a command did not behave as the manual describes.
-type Problem = Box<dyn std::error::Error>;
+type Problem = bank_transfer::BoxError;
 
 /// The arguments of the subcommand `runbook`.
 #[derive(Debug, Args)]
@@ -67,7 +67,7 @@ pub struct Arguments {
 }
 
 /// Runs the drill, and prints its report.
-pub async fn run(arguments: Arguments) -> Result<ExitCode, Problem> {
+pub async fn run(arguments: Arguments) -> Result<ExitCode, Box<dyn std::error::Error>> {
     let interrupted = until_terminated()?;
     let folder = Folder::new(arguments.data.as_deref())?;
     let (data, progress) = (folder.path().to_owned(), Progress::new(None));
@@ -77,26 +77,20 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode, Problem> {
 
 /// Executes all steps, and audits the transfers. All processes have exited when this returns or is dropped.
 async fn follow_runbook(arguments: &Arguments, data: &Path, progress: &Progress) -> Result<Report, Problem> {
-    let mut deployment = Deployment::new(data)?;
-    let result = execute(&mut deployment, arguments, progress).await;
-    progress.clear();
-    let report =
-        result.map_err(|problem| format!("{}\n{}", error_chain(&*problem), deployment.log_tails()))?;
-    if !report.holds() {
-        progress.print_event(&deployment.log_tails());
-    }
-    Ok(report)
+    let (earlier, this) = (Release::open(&arguments.from)?, Release::open(&arguments.to)?);
+    let mut deployment = Deployment::new(data, &earlier)?;
+    let result = execute(&mut deployment, (earlier, this), progress).await;
+    with_logs(result, &deployment, progress)
 }
 
 async fn execute(
     deployment: &mut Deployment,
-    arguments: &Arguments,
+    (earlier, this): (Release, Release),
     progress: &Progress,
 ) -> Result<Report, Problem> {
-    let (earlier, this) = (Release::open(&arguments.from)?, Release::open(&arguments.to)?);
     let mut drill = form(deployment, (&earlier, &this), progress).await?;
     drill.check_status().await?;
-    let address = drill.deployment.new_address();
+    let address = drill.deployment.reserve_address()?;
     drill.add_node(address, &earlier).await?;
     drill.replace_lost_node(&earlier).await?;
     drill.remove_leader().await?;
@@ -115,7 +109,7 @@ async fn form<'a>(
     progress: &Progress,
 ) -> Result<Drill<'a>, Problem> {
     progress.print_event("three nodes form a cluster");
-    let certificates = deployment.certificates();
+    let certificates = deployment.certificate_folder.clone();
     let [north, south] = BankName::ALL.map(BankName::participant);
     let made: [&[&str]; 4] = [
         &["init", "--cluster", CLUSTER],
@@ -129,25 +123,19 @@ async fn form<'a>(
         let checked = answer.and_then(|answer| answer.check(0, &["a certificate for"]));
         checked.map_err(Problem::from)?;
     }
-    for _ in 0..NODES {
-        let address = deployment.new_address();
-        deployment.new_node(address);
-    }
     for node in deployment.nodes() {
         deployment.configure(node, false)?;
-        deployment.start_node(node, earlier)?;
+        deployment.serve(node, earlier)?;
     }
     for bank in BankName::ALL {
-        deployment.start_bank(bank, earlier)?;
+        deployment.start_bank(bank, 1, earlier.bank())?;
     }
     let observer = deployment.observer()?;
-    let ready = async || match observer.is_ready().await {
-        true => Ok(()),
-        false => Err("the cluster has no leader, or a bank is not registered".to_owned()),
-    };
-    deployment.until(ready).await?;
-    load_accounts(&observer, &Databases::new()).await?;
-    let operator = Operator::new(this.unanimo(), deployment.operator());
+    deployment
+        .until(async || observer.check_registered().await)
+        .await?;
+    load_accounts(&observer, deployment.databases()).await?;
+    let operator = Operator::new(this.unanimo(), deployment.certificates().of_operator());
     let traffic = Traffic::start(deployment.client()?, progress, SEED);
     Ok(Drill {
         deployment,
@@ -169,7 +157,7 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
     let mut evidence = collect(
         &observer,
         &client,
-        &Databases::new(),
+        drill.deployment.databases(),
         load.submitted.clone(),
         Vec::new(),
         &drill.injected,
@@ -179,7 +167,7 @@ async fn finish_and_audit(mut drill: Drill<'_>, before: Load) -> Result<Report, 
         &mut evidence.records.recorded,
         &load.submitted[first_under_loss..],
     );
-    let files = drill.deployment.read_banks().await?;
+    let files = read_bank_files(drill.deployment).await?;
     evidence.promised = early_promises(&files);
     Ok(Report::new(Findings {
         input: "generated while the runbook was followed".to_owned(),

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use bank_transfer::cluster::Role;
+use bank_transfer::cluster::{Role, STOP_TIMEOUT};
 use bank_transfer::workload::load::Load;
 use bank_transfer::workload::progress::Progress;
 use reference_bank::BankName;
@@ -63,7 +63,7 @@ impl Drill<'_> {
             &[&cluster_created_message(first)],
         )
         .await?;
-        self.deployment.start_node(first, release)?;
+        self.deployment.serve(first, release)?;
         self.traffic = Traffic::start(self.deployment.client()?, progress, SEED);
         self.complete_successor(spare_addresses, release, lost_at).await?;
         Ok(load)
@@ -83,7 +83,9 @@ impl Drill<'_> {
         let lost_at = self.lose(&[leader, lost])?;
         self.run_remote(&["status", &address], 4, &["no node leads"])
             .await?;
-        self.deployment.stop(Role::Coordinator(last)).await?;
+        self.deployment
+            .stop(Role::Coordinator(last), STOP_TIMEOUT)
+            .await?;
 
         let from = self.deployment.config(last);
         let (first, spare_addresses) = self.configure_successor().await?;
@@ -94,7 +96,7 @@ impl Drill<'_> {
         let accepted = [recover.as_slice(), &["--accept-loss"]].concat();
         self.run_local(&accepted, 0, &[&cluster_created_message(first)])
             .await?;
-        self.deployment.start_node(first, release)?;
+        self.deployment.serve(first, release)?;
         self.complete_successor(spare_addresses, release, lost_at).await
     }
 
@@ -110,11 +112,11 @@ impl Drill<'_> {
     /// Configures the first node of the successor cluster, at an address that the banks know. Returns the
     /// node's id, and the addresses for the other nodes.
     async fn configure_successor(&mut self) -> Result<(u64, Vec<String>), Problem> {
-        let mut addresses = self.deployment.addresses();
+        let mut addresses = self.deployment.coordinators();
         for node in self.deployment.nodes() {
-            self.deployment.forget(node);
+            self.deployment.remove_node(node);
         }
-        let first = self.deployment.new_node(addresses.swap_remove(0));
+        let first = self.deployment.new_node(addresses.swap_remove(0))?;
         self.certify(first).await?;
         self.deployment.configure(first, false)?;
         Ok((first, addresses))
@@ -129,7 +131,7 @@ impl Drill<'_> {
     ) -> Result<(), Problem> {
         let lost_clusters = self.injected.leader_kills;
         for bank in BankName::ALL {
-            let log = self.deployment.log(Role::Bank(bank));
+            let log = self.deployment.log(Role::bank(bank));
             let followed =
                 async || match read_log(&log)?.matches(SUCCESSOR_LOG_TEXT).count() as u64 >= lost_clusters {
                     true => Ok(()),

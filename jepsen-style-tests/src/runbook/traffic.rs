@@ -26,7 +26,7 @@ const OUTCOME_TIMEOUT: Duration = Duration::from_secs(300);
 /// Transfers that run until they are stopped.
 pub(super) struct Traffic {
     application: Application,
-    progress: Progress,
+    pub(super) progress: Progress,
     /// The task of the load, until it is stopped.
     load: JoinSet<Load>,
 }
@@ -96,11 +96,5 @@ impl Traffic {
             });
         let cause = unknown.unwrap_or_else(|| "no transfer is left".to_owned());
         Err(Problem::from(format!("the load has ended: {cause}")))
-    }
-
-    pub(super) fn print_event(&self, what: &str) {
-        let finished = self.progress.now().finished;
-        self.progress
-            .print_event(&format!("after {finished} transfers: {what}"));
     }
 }

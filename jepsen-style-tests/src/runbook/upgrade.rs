@@ -2,7 +2,7 @@
 
 use super::drill::Drill;
 use super::release::Release;
-use bank_transfer::cluster::Role;
+use bank_transfer::cluster::{Role, STOP_TIMEOUT};
 use reference_bank::BankName;
 
 use super::Problem;
@@ -37,13 +37,15 @@ impl Drill<'_> {
         self.print_event(&format!("rolling restart with {version}"));
         for bank in BankName::ALL {
             self.stop_bank(bank).await?;
-            self.deployment.start_bank(bank, release)?;
+            self.deployment.start_bank(bank, 1, release.bank())?;
             self.settle().await?;
         }
         let nodes = self.deployment.nodes();
         for &node in &nodes {
-            self.deployment.stop(Role::Coordinator(node)).await?;
-            self.deployment.start_node(node, release)?;
+            self.deployment
+                .stop(Role::Coordinator(node), STOP_TIMEOUT)
+                .await?;
+            self.deployment.serve(node, release)?;
             self.settle().await?;
         }
         let line = |node: &u64| {

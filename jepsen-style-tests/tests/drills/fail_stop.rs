@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use bank_transfer::cluster::{BankCluster, CLUSTER, Programs, Role};
+use bank_transfer::cluster::{BankCluster, Role, Setup};
 use reference_bank::transfer::branches;
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::{AccountId, BankName, Cents, wire};
@@ -13,7 +13,7 @@ use unanimo_harness::{FailingCalls, eventually};
 use crate::PROGRAM;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const FAILING: Role = Role::Bank(BankName::South);
+const FAILING: Role = Role::bank(BankName::South);
 const OPENING_CENTS: u64 = 100_000;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -28,11 +28,10 @@ async fn a_bank_exits_after_a_failed_write_and_recovers() {
 
 async fn a_bank_exits_and_recovers(call: &str) {
     let folder = tempfile::tempdir().unwrap();
-    let programs = Programs::only(PROGRAM.into());
-    let mut cluster = BankCluster::start(&programs, folder.path()).unwrap();
-    open_accounts(BankName::ALL.map(|name| address(&cluster, Role::Bank(name)))).await;
-    let nodes = cluster.addresses().coordinators();
-    let client = Client::connect(CLUSTER.parse().unwrap(), nodes).unwrap();
+
+    let mut cluster = BankCluster::start(folder.path(), Setup::new(PROGRAM)).unwrap();
+    open_accounts(BankName::ALL.map(|name| cluster.address_of(Role::bank(name)))).await;
+    let client = cluster.client().unwrap();
     let before = transfers(&client, 5).await;
     assert!(
         before.iter().all(|(_, decision)| decision.is_commit()),
@@ -76,11 +75,11 @@ async fn a_bank_exits_and_recovers(call: &str) {
     .await;
     let committed = (before.len() + after.len()) as u64;
     for (role, balance) in [
-        (Role::Bank(BankName::North), OPENING_CENTS - committed),
+        (Role::bank(BankName::North), OPENING_CENTS - committed),
         (FAILING, OPENING_CENTS + committed),
     ] {
         eventually("exactly the committed transfers are applied", async || {
-            let totals = bank(address(&cluster, role))
+            let totals = bank(cluster.address_of(role))
                 .await
                 .get_totals(wire::GetTotalsRequest {})
                 .await
@@ -119,10 +118,6 @@ pub(crate) async fn open_accounts(banks: [&str; 2]) {
             .await
             .unwrap();
     }
-}
-
-fn address(cluster: &BankCluster, role: Role) -> &str {
-    cluster.addresses().of(role)
 }
 
 async fn bank(address: &str) -> BankClient<tonic::transport::Channel> {

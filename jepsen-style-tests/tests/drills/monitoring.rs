@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use bank_transfer::cluster::CLUSTER;
+use bank_transfer::CLUSTER;
 use bank_transfer::cluster::alerts::alerts_in;
 use reference_bank::BankName;
 use serde_json::Value;

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use bank_transfer::CLUSTER;
 use bank_transfer::cluster::observer::Observer;
-use bank_transfer::cluster::{BankCluster, CLUSTER, NODES, Role};
+use bank_transfer::cluster::{BankCluster, NODES, Role};
 use bank_transfer::workload::generate::generate;
 use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, branches};
@@ -15,11 +16,10 @@ use unanimo_client::{Client, Decision, TransactionId};
 use unanimo_coordinator::RecoveryCommand;
 use unanimo_harness::{NodeConfig, Processes, Program, coordinator_arguments};
 use unanimo_proto::v1::BackupRequest;
-use unanimo_proto::v1::admin_client::AdminClient;
-use unanimo_transport::{Connector as _, TcpConnector};
+use unanimo_transport::TcpConnector;
 
 use crate::PROGRAM;
-use crate::shared_journals::{TIMEOUT, assert_audit_passes, connect, start};
+use crate::shared_journals::{TIMEOUT, assert_audit_passes, start};
 
 const TRANSFERS: usize = 240;
 const IN_FLIGHT: usize = 16;
@@ -30,12 +30,13 @@ type Transfers = BTreeMap<TransactionId, Transfer>;
 async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
     let folder = TempDir::new().unwrap();
     let mut cluster = start(folder.path(), 2).await;
-    let observer = Observer::new(cluster.addresses(), &TcpConnector::default()).unwrap();
+    let observer = cluster.observer().unwrap();
     let backup = back_up(&mut cluster, &observer, folder.path()).await;
-    let client = connect(&cluster);
+    let client = cluster.client().unwrap();
     let transfers = unrepeatable_transfers(&client);
 
     let leader = observer
+        .coordinators
         .leader()
         .await
         .map(|status| Role::Coordinator(status.node));
@@ -49,13 +50,13 @@ async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
     }
     drop(load);
     // One process of each bank has its branches in memory, and the other has only the journal.
-    for process in BankName::ALL.map(Role::Bank) {
+    for process in BankName::ALL.map(Role::bank) {
         cluster.kill(process).unwrap();
         cluster.start_process(process).unwrap();
     }
 
     let _successor = restore(&cluster, backup, folder.path()).await;
-    let retried: BTreeMap<_, _> = submit(&connect(&cluster), &transfers).collect().await;
+    let retried: BTreeMap<_, _> = submit(&cluster.client().unwrap(), &transfers).collect().await;
     assert!(reported.values().any(Decision::is_commit), "{reported:?}");
     for (transaction, _) in reported.iter().filter(|(_, decision)| decision.is_commit()) {
         assert_eq!(retried[transaction], Decision::Commit, "{transaction}");
@@ -67,20 +68,16 @@ async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
             transaction,
             received: SubmitOutcome::Decided(retried[&transaction].clone()),
         });
-    assert_audit_passes(&mut cluster, &observer, submitted.collect()).await;
+    assert_audit_passes(&mut cluster, submitted.collect()).await;
 }
 
 /// Writes a backup once both banks have registered.
 async fn back_up(cluster: &mut BankCluster, observer: &Observer, folder: &Path) -> PathBuf {
-    let (addresses, file) = (cluster.addresses().clone(), folder.join("backup"));
+    let file = folder.join("backup");
     let attempt = async || {
-        observer
-            .is_ready()
-            .await
-            .then_some(())
-            .ok_or("a bank is not registered")?;
-        let leader = Role::Coordinator(observer.leader().await.ok_or("no node leads")?.node);
-        let mut admin = AdminClient::new(TcpConnector::default().channel(addresses.of(leader)).unwrap());
+        observer.check_registered().await?;
+        let leader = observer.coordinators.leader().await.ok_or("no node leads")?;
+        let mut admin = observer.coordinators.admin(leader.node);
         let download = async {
             let pieces = admin.backup(BackupRequest::default()).await?.into_inner();
             pieces.map_ok(|piece| piece.data.to_vec()).try_concat().await
@@ -94,7 +91,7 @@ async fn back_up(cluster: &mut BankCluster, observer: &Observer, folder: &Path) 
 
 /// Starts the first node of a new cluster at the address of a lost node.
 async fn restore(lost: &BankCluster, file: PathBuf, folder: &Path) -> Processes<Role> {
-    let (node, listen) = (NODES + 1, lost.addresses().of(Role::Coordinator(1)));
+    let (node, listen) = (NODES + 1, lost.address_of(Role::Coordinator(1)));
     let (role, mut processes) = (Role::Coordinator(node), Processes::new(folder));
     let config = NodeConfig {
         cluster: CLUSTER,

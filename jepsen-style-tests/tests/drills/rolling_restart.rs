@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bank_transfer::cluster::observer::Observer;
 use bank_transfer::cluster::{BankCluster, Role, Tls};
 use futures::{StreamExt as _, stream};
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, branches};
@@ -16,7 +15,7 @@ use unanimo_client::{AbortReason, Client, Decision};
 use unanimo_core::Cause;
 use unanimo_transport::{Connector as _, TcpConnector};
 
-use crate::shared_journals::{TIMEOUT, assert_audit_passes, connect, start};
+use crate::shared_journals::{TIMEOUT, assert_audit_passes, start};
 
 const IN_FLIGHT: usize = 16;
 /// The shortest lock timeout of the banks.
@@ -26,20 +25,18 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 async fn a_rolling_restart_aborts_no_transfer() {
     let folder = TempDir::new().unwrap();
     let mut cluster = start(folder.path(), 3).await;
-    let banks = BankName::ALL
-        .map(|bank| cluster.addresses().processes_of(bank))
-        .concat();
+    let banks = BankName::ALL.map(|bank| cluster.processes_of(bank)).concat();
     for process in &banks {
         until_ready(&mut cluster, *process).await;
     }
-    let client = connect(&cluster);
+    let client = cluster.client().unwrap();
     let (restarting, restarted) = tokio::sync::oneshot::channel::<()>();
     let load = stream::iter(1..)
         .take_until(restarted)
         .map(|number| submit(&client, number));
     let deployment = async {
         for process in &banks {
-            cluster.restart(*process, Tls::Off).await.unwrap();
+            cluster.redeploy(*process, Tls::Off).await.unwrap();
             until_ready(&mut cluster, *process).await;
         }
         drop(restarting);
@@ -48,18 +45,17 @@ async fn a_rolling_restart_aborts_no_transfer() {
     let is_committed =
         |one: &SubmittedTransfer| matches!(one.received, SubmitOutcome::Decided(Decision::Commit));
     assert!(submitted.iter().any(is_committed));
-    for node in cluster.addresses().roles().filter(Role::is_coordinator) {
+    for node in cluster.nodes().into_iter().map(Role::Coordinator) {
         let log = std::fs::read_to_string(cluster.log(node)).unwrap();
         let is_false_alarm = |line: &&str| line.contains("address failing") && line.contains("SHUTTING_DOWN");
         assert_eq!(log.lines().find(is_false_alarm), None);
     }
-    let observer = Observer::new(cluster.addresses(), &TcpConnector::default()).unwrap();
-    assert_audit_passes(&mut cluster, &observer, submitted).await;
+    assert_audit_passes(&mut cluster, submitted).await;
 }
 
 /// Waits for the readiness probe of a process.
 async fn until_ready(cluster: &mut BankCluster, process: Role) {
-    let channel = TcpConnector::default().channel(cluster.addresses().of(process));
+    let channel = TcpConnector::default().channel(cluster.address_of(process));
     let mut health = HealthClient::new(channel.unwrap());
     let probe = async || {
         let service = "unanimo.v1.Participant".to_owned();

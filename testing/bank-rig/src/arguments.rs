@@ -1,20 +1,16 @@
 //! The command line.
 
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
-use reference_bank::{AccountError, BankName};
-use unanimo_core::{Address, ClusterId, IdError};
-use unanimo_harness::duration;
+use reference_bank::BankName;
+use unanimo_harness::{DatabaseProduct, duration};
 use unanimo_program::{expanded_path, parse_arguments};
 
-use crate::banks::process::BankConfig;
-use crate::cluster::CLUSTER;
-use crate::cluster::database::Product;
+use crate::banks::process::BankArguments;
 use crate::cluster::tls_change::TlsChange;
 use crate::input::MAX_ROWS;
 
@@ -178,12 +174,12 @@ pub(crate) enum Storage {
 
 impl RunArguments {
     /// The banks that have a database, each with its product.
-    pub(crate) fn databases(&self) -> Vec<(BankName, Product)> {
+    pub(crate) fn databases(&self) -> Vec<(BankName, DatabaseProduct)> {
         let with_product = |(bank, storage)| match storage {
             Storage::Embedded => None,
-            Storage::Postgres => Some((bank, Product::Postgres)),
-            Storage::Mariadb => Some((bank, Product::MariaDb)),
-            Storage::Mysql => Some((bank, Product::MySql)),
+            Storage::Postgres => Some((bank, DatabaseProduct::Postgres)),
+            Storage::Mariadb => Some((bank, DatabaseProduct::MariaDb)),
+            Storage::Mysql => Some((bank, DatabaseProduct::MySql)),
         };
         let storages = [
             (BankName::North, self.bank_north),
@@ -212,69 +208,6 @@ pub(crate) enum Command {
     /// Run a bank of the cluster until standard input ends.
     #[command(hide = true)]
     Bank(BankArguments),
-}
-
-/// The arguments of the hidden subcommand `bank`. Other releases of the program start banks with them, and
-/// this release starts theirs, so they must stay compatible.
-#[derive(Debug, Args)]
-pub struct BankArguments {
-    #[arg(long, value_parser = bank_name)]
-    name: BankName,
-    #[arg(long)]
-    listen: Address,
-    #[arg(long, value_delimiter = ',')]
-    coordinators: Vec<Address>,
-    #[arg(long)]
-    data: PathBuf,
-    #[arg(long)]
-    certificates: Option<PathBuf>,
-    #[arg(long, default_value = CLUSTER, value_parser = cluster_id)]
-    cluster: ClusterId,
-    #[arg(long, group = "database")]
-    postgres: Option<String>,
-    #[arg(long, alias = "mysql", group = "database")]
-    mariadb: Option<String>,
-    #[arg(long, requires = "database")]
-    shares_journal: bool,
-    /// Where the process serves its metrics.
-    #[arg(long)]
-    pub(crate) metrics: Option<SocketAddr>,
-}
-
-impl From<BankArguments> for BankConfig {
-    fn from(arguments: BankArguments) -> Self {
-        let BankArguments {
-            name,
-            listen,
-            coordinators,
-            data,
-            certificates,
-            cluster,
-            postgres,
-            mariadb,
-            shares_journal,
-            metrics: _,
-        } = arguments;
-        Self {
-            name,
-            cluster,
-            listen: listen.to_string(),
-            coordinators: coordinators.iter().map(Address::to_string).collect(),
-            data,
-            certificates,
-            postgres,
-            mariadb,
-            shares_journal,
-        }
-    }
-}
-
-fn bank_name(name: &str) -> Result<BankName, AccountError> {
-    name.parse()
-}
-
-fn cluster_id(name: &str) -> Result<ClusterId, IdError> {
-    name.parse()
 }
 
 /// Parses a number from 1 to `max`.

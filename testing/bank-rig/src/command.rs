@@ -7,23 +7,18 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use unanimo_harness::faults::Schedule;
 use unanimo_harness::{exit_with_parent, open_log};
 use unanimo_program::{export_metrics, until_terminated, watch_exporter};
 
-use crate::arguments::{Arguments, BankArguments, Command, RunArguments};
-use crate::banks::process;
-use crate::cluster::schedule::Victim;
-use crate::cluster::{Programs, schedule};
+use crate::arguments::{Arguments, Command, RunArguments};
+use crate::banks::process::{self, BankArguments};
 use crate::report::Report;
-use crate::run::Options;
+use crate::run::{Input, run};
 use crate::workload::generate;
-use crate::workload::load::{LoadOptions, Work};
+use crate::workload::load::Work;
 use crate::workload::progress::Progress;
-use crate::{counted, input};
+use crate::{BoxError, counted, input};
 
-/// Timeout of one transfer, long enough for many elections.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum duration of the load during a TLS change. The load normally ends earlier, when the change is
 /// complete; each step of the change has its own timeout.
 const MAX_TLS_CHANGE_LOAD: Duration = Duration::from_secs(3600);
@@ -89,7 +84,7 @@ pub async fn serve_bank(bank: BankArguments) -> Result<(), AnyError> {
         };
     let terminated = until_terminated()?;
     tokio::select! {
-        ended = process::run(bank.into(), terminated) => ended?,
+        ended = process::run(bank, terminated) => ended.map_err(|error| error as AnyError)?,
         reason = watch_exporter(exporter.as_mut()) => return Err(reason.into()),
     }
     Ok(())
@@ -99,43 +94,20 @@ async fn transfer(arguments: RunArguments) -> Result<ExitCode, AnyError> {
     // Installs the signal handlers before the run starts, so that an interrupted run can end its processes.
     let interrupted = until_terminated()?;
     // Validates all transfers before any process starts.
-    let (work, input, seed) = read_work(&arguments)?;
+    let (work, source, seed) = read_work(&arguments)?;
     let transfers = match &work {
         Work::Listed(transfers) => Some(transfers.len()),
         Work::Generated { .. } => None,
     };
     let folder = Folder::new(arguments.data.as_deref())?;
-    let options = Options {
-        work,
-        input,
-        seed,
-        load: LoadOptions {
-            in_flight: arguments.in_flight,
-            timeout: TIMEOUT,
-        },
-        early_answer: arguments.early_answer,
-        schedule: schedule_of(&arguments),
-        bank_pause: arguments.pause_banks_for,
-        tls_change: arguments.tls_change,
-        audit_every: arguments.audit_every,
-        databases: arguments.databases(),
-        bank_processes: arguments.bank_processes,
-        alerts: arguments.alerts,
-        folder: folder.path().to_owned(),
-        programs: Programs {
-            this: std::env::current_exe()?,
-            other_coordinator: arguments.other_coordinator,
-            other_bank: arguments.other_bank,
-        },
-    };
-    let progress = Progress::new(transfers);
-    let run = crate::run::run(options, &progress);
+    let (data, progress) = (folder.path().to_owned(), Progress::new(transfers));
+    let run = run(&arguments, Input { work, source, seed }, &data, &progress);
     conclude(run, interrupted, &progress, folder, arguments.json, io::stdout()).await
 }
 
 /// Waits for a report and prints it, unless a signal ends the run.
 pub async fn conclude(
-    run: impl Future<Output = Result<Report, impl Into<AnyError>>>,
+    run: impl Future<Output = Result<Report, BoxError>>,
     interrupted: impl Future<Output = ()>,
     progress: &Progress,
     folder: Folder,
@@ -165,23 +137,8 @@ pub async fn conclude(
         }
         Err(error) => {
             folder.finish(false);
-            Err(error.into())
+            Err(error)
         }
-    }
-}
-
-fn schedule_of(arguments: &RunArguments) -> Schedule<Victim> {
-    let on_database: Vec<_> = arguments.databases().into_iter().map(|(bank, _)| bank).collect();
-    let RunArguments {
-        kill_leader_every,
-        kill_bank_every,
-        kill_database_every,
-        ..
-    } = *arguments;
-    match (kill_leader_every, kill_bank_every, kill_database_every) {
-        _ if arguments.no_faults => Schedule::default(),
-        (None, None, None) => schedule::usual(&on_database),
-        (leader, bank, database) => schedule::repeated(leader, bank, database, &on_database),
     }
 }
 
@@ -289,7 +246,7 @@ mod tests {
         let parent = TempDir::new().unwrap();
         let folder = Folder::Temporary(TempDir::new_in(parent.path()).unwrap());
         let data = folder.path().to_owned();
-        let (run, progress) = (ready(Ok::<_, AnyError>(failed_report())), Progress::hidden(0));
+        let (run, progress) = (ready(Ok(failed_report())), Progress::hidden(0));
         let full_output = io::Cursor::new([0_u8; 0]);
         let ended = conclude(run, pending(), &progress, folder, false, full_output).await;
         assert!(ended.unwrap_err().is::<io::Error>());

@@ -188,11 +188,12 @@ mod tests {
     use std::fs;
 
     use reference_bank::BankName;
+    use unanimo_harness::DatabaseProduct;
     use unanimo_participant::ParticipantOptions;
 
     use super::*;
-    use crate::banks::mariadb::MariaDbBank;
-    use crate::cluster::database::{Database, Product};
+    use crate::banks::database::Database;
+    use crate::banks::mariadb;
 
     #[test]
     fn the_first_line_of_a_transaction_counts() {
@@ -246,11 +247,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let [decisions, promises, releases, refusals] =
             ["decisions", "promises", "releases", "refusals"].map(|name| folder.path().join(name));
-        let started = Database::start(BankName::South, Product::MariaDb, folder.path());
+        let started = Database::of_bank(BankName::South, DatabaseProduct::MariaDb, folder.path());
         let database = started.await.unwrap();
         let (cluster, name) = ("test".parse().unwrap(), BankName::South.participant());
         let options = ParticipantOptions::without_folder(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"]);
-        let bank = MariaDbBank::connect(database.url(), &options).await.unwrap();
+        let bank = mariadb::connect(&database.server.url, &options).await.unwrap();
         let log = DecisionLog::new(bank, &decisions).unwrap();
         let log = log.with_shared_journal(&promises, &releases, &refusals).unwrap();
         let journal = log.shared_journal().unwrap();

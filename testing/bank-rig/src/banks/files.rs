@@ -2,15 +2,14 @@
 //! decisions.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use thiserror::Error;
 use unanimo_core::{Record, Timestamp, TransactionId};
-use unanimo_journal::{Journal, OpenError, Options, RealDisk};
-use unanimo_proto::storage::{UnreadableRecord, decode_participant_record};
+use unanimo_journal::{Journal, Options, RealDisk};
+use unanimo_proto::storage::decode_participant_record;
 
+use crate::BoxError;
 use crate::banks::decision_log;
 
 /// The participant's data folder within a bank's folder.
@@ -37,33 +36,11 @@ pub struct BankFiles {
     pub refused_at: BTreeMap<TransactionId, Timestamp>,
 }
 
-/// A bank's files cannot be used as evidence.
-#[derive(Debug, Error)]
-pub enum BankFilesError {
-    /// A file cannot be read.
-    #[error("cannot read {}: {source}", path.display())]
-    Unreadable {
-        /// The file or folder.
-        path: PathBuf,
-        /// Why reading the file failed.
-        source: io::Error,
-    },
-    /// The journal cannot be opened.
-    #[error("cannot read the journal: {0}")]
-    Journal(#[from] OpenError),
-    /// A record in the journal is malformed.
-    #[error("cannot read the journal: {0}")]
-    Record(#[from] UnreadableRecord),
-    /// The journal was truncated, so prepared branches may be missing.
-    #[error("the journal is truncated: the bank's first start is missing")]
-    Truncated,
-}
-
 impl BankFiles {
     /// Reads the files in a bank's folder. The bank must not be running.
-    pub fn read(folder: &Path) -> Result<Self, BankFilesError> {
+    pub fn read(folder: &Path) -> Result<Self, BoxError> {
         let read = |path: PathBuf| {
-            decision_log::read(&path).map_err(|source| BankFilesError::Unreadable { path, source })
+            decision_log::read(&path).map_err(|error| format!("cannot read {}: {error}", path.display()))
         };
         let decided_at = read(folder.join(DECISIONS))?;
         let promises = folder.join(PROMISES);
@@ -122,45 +99,30 @@ impl BankFiles {
     }
 }
 
-fn read_promises(journal: &Path) -> Result<BTreeMap<TransactionId, Timestamp>, BankFilesError> {
-    let disk = RealDisk::open(journal).map_err(|source| BankFilesError::Unreadable {
-        path: journal.to_owned(),
-        source,
-    })?;
-    let mut promised = BTreeMap::new();
-    let mut complete = false;
-    let mut unreadable = None;
-    let mut take = |bytes: &[u8]| -> Result<(), UnreadableRecord> {
+fn read_promises(journal: &Path) -> Result<BTreeMap<TransactionId, Timestamp>, BoxError> {
+    let disk =
+        RealDisk::open(journal).map_err(|error| format!("cannot read {}: {error}", journal.display()))?;
+    // The name must match the participant's, because it is part of the file names.
+    let options = Options {
+        reads_back: false,
+        ..Options::new("participant journal")
+    };
+    let (mut promised, mut is_complete) = (BTreeMap::new(), false);
+    // Opening replays the journal, which is then closed.
+    Journal::open(Arc::new(disk), options, &mut |_sequence, bytes| {
         match decode_participant_record(bytes)?.1 {
-            Record::Started { generation, .. } => complete |= generation.starts() == 1,
+            Record::Started { generation, .. } => is_complete |= generation.starts() == 1,
             Record::Prepared(transaction, prepared) => {
                 promised.insert(transaction, prepared.prepared_at);
             }
             _ => {}
         }
         Ok(())
-    };
-    // Opening replays the journal, which is then closed. The name must match the participant's, because it is
-    // part of the file names.
-    let opened = Journal::open(
-        Arc::new(disk),
-        Options {
-            reads_back: false,
-            ..Options::new("participant journal")
-        },
-        &mut |_sequence, bytes| {
-            take(bytes).map_err(|error| {
-                let text = error.to_string();
-                unreadable = Some(error);
-                text.into()
-            })
-        },
-    );
-    match (opened, unreadable) {
-        (_, Some(error)) => Err(error.into()),
-        (Err(error), None) => Err(error.into()),
-        (Ok(_), None) if !complete => Err(BankFilesError::Truncated),
-        (Ok(_), None) => Ok(promised),
+    })?;
+    match is_complete {
+        true => Ok(promised),
+        // Prepared branches may be missing, too.
+        false => Err("the journal is truncated: the bank's first start is missing".into()),
     }
 }
 
@@ -228,7 +190,7 @@ mod tests {
     fn a_truncated_journal_is_refused_as_evidence() {
         let shortened = folder(&[started(2), prepared(2)]);
         let error = BankFiles::read(shortened.path()).unwrap_err();
-        assert!(matches!(error, BankFilesError::Truncated), "{error}");
+        assert!(error.to_string().contains("is truncated"), "{error}");
         let nothing = tempfile::tempdir().unwrap();
         let error = BankFiles::read(nothing.path()).unwrap_err().to_string();
         assert!(

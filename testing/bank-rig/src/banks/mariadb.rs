@@ -2,219 +2,65 @@
 //! [`BankWithAudits`](reference_bank::bank_with_audits::BankWithAudits) as reservations. `mariadb.sql` has
 //! its tables.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
-use reference_bank::audit_locks::{AuditLocks, TRANSFER_TIMEOUT, wait_for_cut};
 use reference_bank::holds::Refusal;
 use reference_bank::{AccountId, BankName, BankRequest, Cents, Operation};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
-use unanimo_core::{Timestamp, TransactionId};
+use tokio::time::{Instant, sleep};
+use unanimo_core::TransactionId;
+use unanimo_mariadb::mysql_async::params;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_mariadb::mysql_async::{self, Conn, params};
 use unanimo_mariadb::{
     BatchEntry, BatchReservation, BoxError, ConnectError, MariaDb, Reservation, Reservations, Sql, Vote,
 };
-use unanimo_participant::shared_journal::SharedJournal;
-use unanimo_participant::{
-    BindingTable, Durable, LockHolder, ParticipantOptions, Preparation, ResourceError, ResourceManager,
-    Settlement,
-};
-use unanimo_transport::{Clock as _, SystemClock};
+use unanimo_participant::ParticipantOptions;
 
-/// How long a bank waits for its server, which may be restarting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+use super::audited::{AUDIT_LOCK_BUSY, AuditedBank, CONNECT_TIMEOUT, RETRY_INTERVAL, TRANSFERS_BUSY};
+use super::sql::{Statements, changes, check, ledger_accounts, refuse};
 
-/// Deadlock timeout: an audit votes No after waiting this long, because a transfer prepared here may be
-/// waiting for the audit at the other bank.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(1);
-const AUDIT_RETRY_INTERVAL: Duration = Duration::from_millis(5);
-
-const AUDIT_LOCK_BUSY: &str = "busy: an audit holds the lock";
-const TRANSFERS_BUSY: &str = "busy: transfers are in flight";
-
-/// A bank whose accounts are in MariaDB.
-pub(crate) struct MariaDbBank {
-    reservations: Reservations<Accounts>,
-    url: String,
-    /// This process's audits that wait for transfers or hold the gate. The gate is a database row that serves
-    /// as the audit lock. The gate alone would be correct, but transfers would have to poll it.
-    audits: Mutex<AuditLocks>,
-    audit_ended: Notify,
-}
-
-impl MariaDbBank {
-    /// Connects to the server, and retries for up to `CONNECT_TIMEOUT` while the server is down.
-    pub(crate) async fn connect(url: &str, participant: &ParticipantOptions) -> Result<Self, ConnectError> {
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        let server = loop {
-            match MariaDb::connect(url, participant).await {
-                Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
-                    tracing::warn!(%error, "cannot connect to MariaDB; retrying");
-                    sleep(RETRY_INTERVAL).await;
-                }
-                connected => break connected?,
-            }
-        };
-        // Only one bank takes batches, so that the audit covers both kinds of service.
-        let reservations = match participant.name == BankName::North.participant() {
-            true => server.batch_reservation(Accounts),
-            false => server.reservation(Accounts),
-        };
-        Ok(Self {
-            reservations,
-            url: url.to_owned(),
-            audits: Mutex::default(),
-            audit_ended: Notify::new(),
-        })
-    }
-
-    /// Waits until no audit blocks the transfer, or until the deadline.
-    async fn wait_for_audits(&self, transfer: TransactionId, deadline: Instant) {
-        loop {
-            // Subscribed before the check, so that no release is missed.
-            let audit_ended = self.audit_ended.notified();
-            if !self.audits().has_to_wait(transfer) || timeout_at(deadline, audit_ended).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Publishes the cut in the database. Until the audit times out, all processes of the bank refuse
-    /// transfers that started after the cut.
-    async fn announce(&self, cut: Timestamp) -> Result<(), mysql_async::Error> {
-        let mut connection = Conn::from_url(&self.url).await?;
-        // The server may have autocommit disabled by default.
-        connection.query_drop("set autocommit = 1").await?;
-        let announce = "update gate set cut_ms = ?, cut_until = now(3) + interval ? microsecond";
-        let duration_us = (cut.since(SystemClock.now()) + AUDIT_TIMEOUT).as_micros() as u64;
-        connection
-            .exec_drop(announce, (cut.unix_ms(), duration_us))
+impl Statements for Sql {
+    async fn add(&mut self, account: AccountId, cents: i64) -> Result<bool, BoxError> {
+        let update = "update accounts set balance_cents = balance_cents + ? where account = ? and balance_cents + ? >= 0";
+        self.exec_drop(update, (cents, account.to_string(), cents))
             .await?;
-        connection.disconnect().await
+        Ok(self.affected_rows() == 1)
     }
 
-    /// Prepares the operation as a reservation, with retries until the deadline: the server may be
-    /// restarting, an audit at another process may hold the gate, or prepared transfers may block an audit.
-    async fn reserve(
-        &self,
-        transaction: TransactionId,
-        operation: Bytes,
-        deadline: Instant,
-        retry_interval: Duration,
-    ) -> Result<Preparation, ResourceError> {
-        loop {
-            match self.reservations.prepare(transaction, operation.clone()).await {
-                Err(ResourceError::Unavailable { .. }) if Instant::now() < deadline => {
-                    // The server may have committed a reservation whose reply was lost.
-                    while self.reservations.abort(transaction, None).await.is_err()
-                        && Instant::now() < deadline
-                    {
-                        sleep(RETRY_INTERVAL).await;
-                    }
-                }
-                Ok(Preparation::NoWith(reason))
-                    if matches!(reason.text(), AUDIT_LOCK_BUSY | TRANSFERS_BUSY)
-                        && Instant::now() < deadline => {}
-                prepared => return prepared,
-            }
-            sleep(retry_interval).await;
-        }
+    async fn record(&mut self, operation: Operation) -> Result<(), BoxError> {
+        let transaction = self.transaction();
+        record(self, transaction.to_string(), operation).await
     }
 
-    fn release(&self, transaction: TransactionId) {
-        self.audits().release(transaction);
-        self.audit_ended.notify_waiters();
-    }
-
-    fn audits(&self) -> MutexGuard<'_, AuditLocks> {
-        self.audits.lock()
+    async fn available(&mut self, account: AccountId) -> Result<Option<Cents>, BoxError> {
+        let select = "select balance_cents - held_cents from accounts where account = ?";
+        let available: Option<u64> = self.exec_first(select, (account.to_string(),)).await?;
+        Ok(available.and_then(Cents::new))
     }
 }
 
-impl ResourceManager for MariaDbBank {
-    async fn prepare(
-        &self,
-        transaction: TransactionId,
-        operation: Bytes,
-    ) -> Result<Preparation, ResourceError> {
-        let mut deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let mut retry_interval = RETRY_INTERVAL;
-        match BankRequest::decode(&operation) {
-            Ok(BankRequest::Move(_)) => self.wait_for_audits(transaction, deadline).await,
-            Ok(BankRequest::Audit { cut }) => {
-                if let Err(reason) = self.audits().announce(transaction, cut) {
-                    return Ok(Preparation::No { reason });
-                }
-                if let Err(error) = self.announce(cut).await {
-                    self.release(transaction);
-                    return Err(ResourceError::unavailable(error));
-                }
-                wait_for_cut(cut).await;
-                (deadline, retry_interval) = (Instant::now() + AUDIT_TIMEOUT, AUDIT_RETRY_INTERVAL);
+/// Connects a bank to its server, and waits while that is down.
+pub(super) async fn connect(
+    url: &str,
+    participant: &ParticipantOptions,
+) -> Result<AuditedBank<Reservations<Accounts>>, ConnectError> {
+    let deadline = Instant::now() + CONNECT_TIMEOUT;
+    let server = loop {
+        match MariaDb::connect(url, participant).await {
+            Err(ConnectError::Connection(error)) if Instant::now() < deadline => {
+                tracing::warn!(%error, "cannot connect to MariaDB; retrying");
+                sleep(RETRY_INTERVAL).await;
             }
-            // `reserve` reports malformed operations.
-            Ok(BankRequest::Check { .. }) | Err(_) => {}
+            connected => break connected?,
         }
-        let prepared = self
-            .reserve(transaction, operation, deadline, retry_interval)
-            .await;
-        if !matches!(prepared, Ok(Preparation::Yes { .. })) {
-            self.release(transaction);
-        }
-        prepared
-    }
-
-    async fn commit(&self, transaction: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
-        let committed = self.reservations.commit(transaction, redo).await?;
-        self.release(transaction);
-        Ok(committed)
-    }
-
-    async fn abort(&self, transaction: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
-        self.reservations.abort(transaction, redo).await?;
-        self.release(transaction);
-        Ok(())
-    }
-
-    async fn restore(&self, transaction: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
-        self.reservations.restore(transaction, redo).await
-    }
-
-    async fn prepared(&self) -> Result<Vec<TransactionId>, ResourceError> {
-        self.reservations.prepared().await
-    }
-
-    async fn forget(&self, transactions: &[TransactionId]) -> Result<(), ResourceError> {
-        self.reservations.forget(transactions).await
-    }
-
-    async fn settle(&self, transaction: TransactionId, settlement: Settlement) -> Result<(), ResourceError> {
-        self.reservations.settle(transaction, settlement).await?;
-        self.release(transaction);
-        Ok(())
-    }
-
-    async fn lock_holders(&self, transaction: TransactionId) -> Result<Vec<LockHolder>, ResourceError> {
-        let audits = self.audits().blocking_audits(transaction).collect::<Vec<_>>();
-        Ok(audits.into_iter().map(LockHolder::Transaction).collect())
-    }
-
-    fn binding_table(&self) -> Option<Arc<dyn BindingTable>> {
-        self.reservations.binding_table()
-    }
-
-    fn shared_journal(&self) -> Option<Arc<dyn SharedJournal>> {
-        self.reservations.shared_journal()
-    }
+    };
+    // Only one bank takes batches, so that the audit covers both kinds of service.
+    let reservations = match participant.name == BankName::North.participant() {
+        true => server.batch_reservation(Accounts),
+        false => server.reservation(Accounts),
+    };
+    Ok(AuditedBank::new(reservations, Some(url.to_owned())))
 }
 
 /// The bank's operations on its tables.
-struct Accounts;
+pub(super) struct Accounts;
 
 impl Reservation for Accounts {
     /// A [`BankRequest`] in its own encoding.
@@ -274,10 +120,7 @@ impl BatchReservation<Sql> for Accounts {
 async fn reserve(sql: &mut Sql, transaction: TransactionId, operation: &[u8]) -> Result<Vote, BoxError> {
     match BankRequest::decode(operation)? {
         BankRequest::Move(operation) => hold(sql, transaction, operation).await,
-        BankRequest::Check { account, at_least } => match available(sql, account).await? {
-            Some(available) if available >= at_least => Ok(Vote::ReadOnly),
-            _ => refuse(sql, account, at_least).await,
-        },
+        BankRequest::Check { account, at_least } => check(sql, account, at_least, Vote::ReadOnly).await,
         BankRequest::Audit { .. } => audit(sql, transaction.to_string()).await,
     }
 }
@@ -288,17 +131,22 @@ async fn confirm(sql: &mut Sql, transaction: String, operation: &[u8]) -> Result
         sql.exec_drop(insert, (&transaction,)).await?;
         return open_gate(sql, transaction).await;
     };
-    let amount = operation.amount().get();
-    for (account, change, held) in changes(operation) {
-        let pay = "update accounts set balance_cents = balance_cents + ?, held_cents = held_cents - ? where account = ?";
-        sql.exec_drop(pay, (change, held, account.to_string())).await?;
+    for (account, change) in changes(operation) {
+        let pay = "update accounts set balance_cents = balance_cents + ?, held_cents = held_cents + ? where account = ?";
+        sql.exec_drop(pay, (change, change.min(0), account.to_string()))
+            .await?;
     }
-    let [debited, credited] =
-        [operation.debited(), operation.credited()].map(|account| account.map(|account| account.to_string()));
-    let insert = "insert into ledger values (?, ?, ?, ?)";
-    sql.exec_drop(insert, (&transaction, debited, credited, amount))
-        .await?;
+    record(sql, transaction.clone(), operation).await?;
     forget_transfer(sql, transaction).await
+}
+
+/// Takes the transaction's id, because the SQL transaction of a batch has several.
+async fn record(sql: &mut Sql, transaction: String, operation: Operation) -> Result<(), BoxError> {
+    let [debited, credited] = ledger_accounts(operation);
+    let row = (transaction, debited, credited, operation.amount().get());
+    Ok(sql
+        .exec_drop("insert into ledger values (?, ?, ?, ?)", row)
+        .await?)
 }
 
 async fn cancel(sql: &mut Sql, transaction: String, operation: &[u8]) -> Result<(), BoxError> {
@@ -375,39 +223,15 @@ async fn forget_transfer(sql: &mut Sql, transaction: String) -> Result<(), BoxEr
     Ok(sql.exec_drop(delete, (transaction,)).await?)
 }
 
-/// The accounts of an operation, each with the amounts to add to `balance_cents` and to subtract from
-/// `held_cents`. Sorted, because two transfers between the same accounts would deadlock otherwise.
-fn changes(operation: Operation) -> Vec<(AccountId, i64, i64)> {
-    let amount = operation.amount().get().cast_signed();
-    let debited = operation.debited().map(|account| (account, -amount, amount));
-    let credited = operation.credited().map(|account| (account, amount, 0));
-    let mut changes: Vec<_> = debited.into_iter().chain(credited).collect();
-    changes.sort_unstable();
-    changes
-}
-
-async fn refuse(sql: &mut Sql, account: AccountId, needed: Cents) -> Result<Vote, BoxError> {
-    let refusal = match available(sql, account).await? {
-        None => Refusal::UnknownAccount { account },
-        Some(available) => Refusal::InsufficientFunds {
-            account,
-            available,
-            needed,
-        },
-    };
-    Ok(Vote::no(refusal.to_string()))
-}
-
-async fn available(sql: &mut Sql, account: AccountId) -> Result<Option<Cents>, BoxError> {
-    let select = "select balance_cents - held_cents from accounts where account = ?";
-    let available: Option<u64> = sql.exec_first(select, (account.to_string(),)).await?;
-    Ok(available.and_then(Cents::new))
-}
-
 #[cfg(test)]
 mod tests {
+    use unanimo_core::Timestamp;
+    use unanimo_harness::DatabaseProduct;
+    use unanimo_participant::{Preparation, ResourceManager as _};
+    use unanimo_transport::{Clock as _, SystemClock};
+
     use super::*;
-    use crate::cluster::database::{Database, Product};
+    use crate::banks::database::Database;
 
     fn transaction(number: u64) -> TransactionId {
         TransactionId::new(Timestamp::from_unix_ms(number), 0)
@@ -416,12 +240,12 @@ mod tests {
     #[tokio::test]
     async fn the_operations_of_a_bank_run_as_reservations() {
         let folder = tempfile::tempdir().unwrap();
-        let started = Database::start(BankName::South, Product::MariaDb, folder.path());
+        let started = Database::of_bank(BankName::South, DatabaseProduct::MariaDb, folder.path());
         let database = started.await.unwrap();
         let name = BankName::South.participant();
         let cluster = "test".parse().unwrap();
         let options = ParticipantOptions::new(cluster, name, "127.0.0.1:9", ["127.0.0.1:9"], "/nowhere");
-        let bank = MariaDbBank::connect(database.url(), &options).await.unwrap();
+        let bank = connect(&database.server.url, &options).await.unwrap();
         let reserve = async |number, request: BankRequest| {
             bank.prepare(transaction(number), request.encode()).await.unwrap()
         };
@@ -491,13 +315,13 @@ mod tests {
 
         // A reservation counts as prepared until its branch row, its transfer row and its hold are all gone.
         reserve(7, debit(one, 1)).await;
-        let mut sql = Conn::from_url(database.url()).await.unwrap();
+
         for (remove, left) in [
             ("delete from unanimo_branches", 1),
             ("delete from transfers", 1),
             ("update accounts set held_cents = 0", 0),
         ] {
-            sql.query_drop(remove).await.unwrap();
+            database.execute(remove).await.unwrap();
             assert_eq!(database.prepared().await.unwrap(), left, "{remove}");
         }
     }

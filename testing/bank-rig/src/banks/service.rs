@@ -49,7 +49,13 @@ impl bank_server::Bank for BankService {
         &self,
         _: Request<wire::GetTotalsRequest>,
     ) -> Result<Response<wire::GetTotalsReply>, Status> {
-        let totals = self.accounts()?.totals().map_err(status)?;
+        let bank = self.accounts()?.clone();
+        // Runs on a blocking thread, because reading millions of entries would stall a worker for longer than
+        // the keepalive timeout.
+        let totals = tokio::task::spawn_blocking(move || bank.totals()).await;
+        let totals = totals
+            .map_err(|error| Status::from_error(error.into()))?
+            .map_err(status)?;
         Ok(Response::new(wire::GetTotalsReply {
             accounts: totals.accounts,
             balance_cents: u64::try_from(totals.balance).map_err(|_| {

@@ -5,7 +5,7 @@ use serde::Serialize;
 use unanimo_core::Timestamp;
 
 use crate::banks::files::BankFiles;
-use crate::report::{Quantiles, new_histogram};
+use crate::quantiles::{Quantiles, new_histogram};
 
 /// Distribution of the time in doubt, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]

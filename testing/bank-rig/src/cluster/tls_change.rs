@@ -2,17 +2,17 @@
 //! docs/operations/security.md.
 
 use std::fs;
-use std::io::{self, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ValueEnum;
 use reference_bank::BankName;
-use thiserror::Error;
-use unanimo_client::{Client, ClientError, Credentials, CredentialsError};
-use unanimo_harness::{Certificates, CertificatesError, ProcessError};
-use unanimo_transport::{BadAddress, Connector, PlainText, TcpConnector, TlsConnector};
+use unanimo_client::{Client, Credentials};
+use unanimo_harness::Certificates;
+use unanimo_transport::{Connector, PlainText, TcpConnector, TlsConnector};
 
+use crate::BoxError;
 use crate::cluster::faults::InjectedFaults;
 use crate::cluster::observer::Observer;
 use crate::cluster::{APPLICATION, BankCluster, NODES, Role, Tls, make_certificates};
@@ -32,46 +32,27 @@ const KEY: &str = "tls.key";
 
 /// A change of the TLS setup of all connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum TlsChange {
+pub(crate) enum TlsChange {
     /// From plain text to TLS, with a rolling restart.
     FromPlainText,
     /// To certificates of a new authority, without a restart.
     Authority,
 }
 
-/// A change that was not completed.
-#[derive(Debug, Error)]
-#[allow(missing_docs, reason = "each variant names its cause")]
-pub enum TlsChangeError {
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
-    Certificates(#[from] CertificatesError),
-    #[error(transparent)]
-    Credentials(#[from] CredentialsError),
-    #[error(transparent)]
-    Client(#[from] ClientError),
-    #[error(transparent)]
-    BadAddress(#[from] BadAddress),
-    #[error("cannot replace {}: {source}", path.display())]
-    Replace { path: PathBuf, source: io::Error },
-}
-
 /// The processes and credentials of a change.
 pub(crate) struct ChangeUnderLoad<'a> {
     pub(crate) cluster: &'a mut BankCluster,
-    pub(crate) certificates: Certificates,
-    pub(crate) observer: Observer,
-    pub(crate) application: Application,
+    pub(crate) observer: &'a Observer,
+    pub(crate) application: &'a Application,
     /// The credentials of the application and the observer.
-    pub(crate) credentials: Vec<Credentials>,
-    pub(crate) progress: Progress,
+    pub(crate) credentials: &'a [Credentials],
+    pub(crate) progress: &'a Progress,
     pub(crate) injected: InjectedFaults,
 }
 
 impl ChangeUnderLoad<'_> {
     /// Executes the change, and then ends the load.
-    pub(crate) async fn execute(mut self, change: TlsChange) -> Result<InjectedFaults, TlsChangeError> {
+    pub(crate) async fn execute(mut self, change: TlsChange) -> Result<InjectedFaults, BoxError> {
         self.settle().await?;
         match change {
             TlsChange::FromPlainText => self.leave_plain_text().await?,
@@ -81,19 +62,19 @@ impl ChangeUnderLoad<'_> {
         Ok(self.injected)
     }
 
-    async fn leave_plain_text(&mut self) -> Result<(), TlsChangeError> {
-        let all = self.cluster.addresses().roles();
-        let (nodes, banks): (Vec<Role>, Vec<Role>) = all.partition(Role::is_coordinator);
+    async fn leave_plain_text(&mut self) -> Result<(), BoxError> {
+        let all = self.cluster.roles().into_iter();
+        let (banks, nodes): (Vec<Role>, Vec<Role>) = all.partition(|role| role.serves().is_some());
         for &node in &nodes {
             self.restart(node, Tls::Offered).await?;
         }
         for bank in banks {
             self.restart(bank, Tls::Required).await?;
         }
-        self.print_event("restarting the application with TLS");
-        let credentials = Credentials::open(self.certificates.of(APPLICATION))?;
+        self.progress.print_step("restarting the application with TLS");
+        let credentials = Credentials::open(self.cluster.certificates().of(APPLICATION))?;
         let cluster = self.application.client().await.cluster().clone();
-        let coordinators = self.cluster.addresses().coordinators();
+        let coordinators = self.cluster.coordinators();
         let client = Client::connect_with(credentials, cluster, coordinators)?;
         self.application.restart_with(client).await;
         self.settle().await?;
@@ -103,48 +84,51 @@ impl ChangeUnderLoad<'_> {
         self.until_refused(&TcpConnector::default(), &nodes).await
     }
 
-    async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), TlsChangeError> {
-        self.print_event(&format!("restarting {role} with TLS {tls}"));
-        self.injected.save_violation_count(&self.observer, role).await;
-        self.cluster.restart(role, tls).await?;
+    async fn restart(&mut self, role: Role, tls: Tls) -> Result<(), BoxError> {
+        self.progress
+            .print_step(&format!("restarting {role} with TLS {tls}"));
+        self.injected.save_violation_count(self.observer, role).await;
+        self.cluster.redeploy(role, tls).await?;
         self.settle().await
     }
 
-    async fn replace_authority(&mut self) -> Result<(), TlsChangeError> {
-        let new = make_certificates(self.certificates.of("new"))?;
-        let folders: Vec<_> = folders(&self.certificates).zip(folders(&new)).collect();
-        self.print_event("every process trusts the new authority, too");
+    async fn replace_authority(&mut self) -> Result<(), BoxError> {
+        let new = make_certificates(self.cluster.certificates().of("new"))?;
+        let folders: Vec<_> = folders(self.cluster.certificates()).zip(folders(&new)).collect();
+        self.progress
+            .print_step("every process trusts the new authority, too");
         for (used, _) in &folders {
             append(&new.authority(), &used.join(AUTHORITIES))?;
         }
         self.until_reloaded(1).await?;
-        let former = self.certificates.of("former");
+        let former = self.cluster.certificates().of("former");
         copy(
             &[AUTHORITIES, CERTIFICATE, KEY],
-            &self.certificates.of_operator(),
+            &self.cluster.certificates().of_operator(),
             &former,
         )?;
-        self.print_event("every process has a certificate from the new authority");
+        self.progress
+            .print_step("every process has a certificate from the new authority");
         for (used, new) in &folders {
             copy(&[KEY, CERTIFICATE], new, used)?;
         }
         self.until_reloaded(2).await?;
-        self.print_event("no process trusts the former authority");
+        self.progress.print_step("no process trusts the former authority");
         for (used, new) in &folders {
             copy(&[AUTHORITIES], new, used)?;
         }
         self.until_reloaded(3).await?;
         let former = TlsConnector::new(Credentials::open(former)?, PlainText::Refused);
-        let all: Vec<Role> = self.cluster.addresses().roles().collect();
+        let all = self.cluster.roles();
         self.until_refused(&former, &all).await
     }
 
     /// Waits until every process has read its changed files this many times.
-    async fn until_reloaded(&mut self, times: usize) -> Result<(), TlsChangeError> {
+    async fn until_reloaded(&mut self, times: usize) -> Result<(), BoxError> {
         let Self {
             cluster, credentials, ..
         } = self;
-        let roles = cluster.addresses().roles();
+        let roles = cluster.roles().into_iter();
         let logs: Vec<(Role, PathBuf)> = roles.map(|role| (role, cluster.log(role))).collect();
         let reloaded = async || {
             for (role, log) in &logs {
@@ -163,27 +147,16 @@ impl ChangeUnderLoad<'_> {
     }
 
     /// Waits until all processes serve requests, and then until `TRANSFERS` more transfers have finished.
-    async fn settle(&mut self) -> Result<(), TlsChangeError> {
+    async fn settle(&mut self) -> Result<(), BoxError> {
         let Self {
             cluster,
             observer,
             progress,
             ..
         } = self;
-        let banks: Vec<Role> = cluster
-            .addresses()
-            .roles()
-            .filter(|role| !role.is_coordinator())
-            .collect();
-        let serving = async || {
-            if !observer.all_coordinators_caught_up().await {
-                return Err("the coordinators have not caught up".to_owned());
-            }
-            for &bank in &banks {
-                let answered = observer.statistics(bank).await;
-                answered.ok_or_else(|| format!("{bank} does not answer"))?;
-            }
-            Ok(())
+        let serving = async || match observer.coordinators.all_caught_up().await {
+            true => observer.check_banks_answer().await,
+            false => Err("the coordinators have not caught up".to_owned()),
         };
         cluster.wait_until_ready(TIMEOUT, serving).await?;
         let target = progress.now().finished + TRANSFERS;
@@ -203,12 +176,8 @@ impl ChangeUnderLoad<'_> {
     }
 
     /// Waits until these processes refuse a previously accepted caller.
-    async fn until_refused(
-        &mut self,
-        connector: &dyn Connector,
-        roles: &[Role],
-    ) -> Result<(), TlsChangeError> {
-        let caller = Observer::new(self.cluster.addresses(), connector)?;
+    async fn until_refused(&mut self, connector: &dyn Connector, roles: &[Role]) -> Result<(), BoxError> {
+        let caller = self.cluster.observer_with(connector)?;
         let refused = async || {
             for &role in roles {
                 if !caller.is_refused_by(role).await {
@@ -221,12 +190,6 @@ impl ChangeUnderLoad<'_> {
         };
         Ok(self.cluster.wait_until_ready(TIMEOUT, refused).await?)
     }
-
-    fn print_event(&self, what: &str) {
-        let finished = self.progress.now().finished;
-        self.progress
-            .print_event(&format!("after {finished} transfers: {what}"));
-    }
 }
 
 /// The certificate folders of all processes, the application and the observer.
@@ -237,24 +200,19 @@ fn folders(certificates: &Certificates) -> impl Iterator<Item = PathBuf> {
     nodes.chain(banks).chain(callers)
 }
 
-fn append(from: &Path, to: &Path) -> Result<(), TlsChangeError> {
+fn append(from: &Path, to: &Path) -> Result<(), String> {
     let appended = || {
         let mut file = fs::OpenOptions::new().append(true).open(to)?;
         file.write_all(&fs::read(from)?)
     };
-    appended().map_err(|source| replace_error(to, source))
+    appended().map_err(|error| format!("cannot append to {}: {error}", to.display()))
 }
 
-fn copy(files: &[&str], from: &Path, to: &Path) -> Result<(), TlsChangeError> {
-    fs::create_dir_all(to).map_err(|source| replace_error(to, source))?;
+fn copy(files: &[&str], from: &Path, to: &Path) -> Result<(), String> {
+    let unwritable = |error| format!("cannot copy certificates to {}: {error}", to.display());
+    fs::create_dir_all(to).map_err(unwritable)?;
     for file in files {
-        let (from, to) = (from.join(file), to.join(file));
-        fs::copy(from, &to).map_err(|source| replace_error(&to, source))?;
+        fs::copy(from.join(file), to.join(file)).map_err(unwritable)?;
     }
     Ok(())
-}
-
-fn replace_error(path: &Path, source: io::Error) -> TlsChangeError {
-    let path = path.to_owned();
-    TlsChangeError::Replace { path, source }
 }

@@ -5,9 +5,9 @@ use std::fmt;
 use reference_bank::AccountError;
 use thiserror::Error;
 
-use super::{HEADER, MAX_KEY_BYTES, MAX_LINE_BYTES, MAX_ROWS};
+use super::amount::AmountError;
+use super::format::{HEADER, MAX_KEY_BYTES, MAX_LINE_BYTES, MAX_ROWS};
 use crate::counted;
-use crate::input::AmountError;
 
 /// Maximum bad rows in an error's text; the others are counted.
 pub(super) const MAX_BAD_ROWS_SHOWN: usize = 20;

@@ -5,8 +5,9 @@ use std::io::Read;
 use csv::{ByteRecord, ReaderBuilder, Trim};
 use reference_bank::AccountId;
 
+use super::error::{InputError, RowProblem};
+use super::format::{HEADER, shortened};
 use super::lines::{Lines, has_open_quote};
-use super::{HEADER, InputError, RowProblem, shortened};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 

@@ -7,7 +7,8 @@ use std::io::{BufRead as _, BufReader, ErrorKind, Read};
 
 use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 
-use super::{InputError, MAX_LINE_BYTES};
+use super::error::InputError;
+use super::format::MAX_LINE_BYTES;
 
 /// Magic bytes of spreadsheet files: zipped ones (`.xlsx`, `.ods`) and older ones (`.xls`).
 const WORKBOOKS: [&[u8]; 2] = [b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];

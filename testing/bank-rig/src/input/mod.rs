@@ -16,25 +16,16 @@ pub use self::amount::AmountError;
 use self::amount::parse_amount;
 use self::error::MAX_BAD_ROWS_SHOWN;
 pub use self::error::{BadRow, InputError, RowProblem};
+pub use self::format::{HEADER, MAX_ROWS};
+use self::format::{MAX_KEY_BYTES, shortened};
 use self::layout::Layout;
 use self::lines::Lines;
 
 mod amount;
 mod error;
+mod format;
 mod layout;
 mod lines;
-
-/// The required columns.
-pub const HEADER: [&str; 4] = ["from", "to", "amount", "key"];
-
-/// Maximum rows in a file: all are kept in memory, with their outcomes, until the audit.
-pub const MAX_ROWS: usize = 1_000_000;
-
-/// The longest key, in bytes.
-const MAX_KEY_BYTES: usize = 64;
-
-/// The longest line, in bytes: many times what a transfer needs.
-const MAX_LINE_BYTES: usize = 64 * 1024;
 
 /// Reads the transfers of a file.
 pub fn read_file(path: &Path) -> Result<Vec<Transfer>, InputError> {
@@ -161,15 +152,4 @@ fn parse(row: u64, values: [&[u8]; HEADER.len()]) -> Result<Transfer, RowProblem
         amount,
         key: key.to_owned(),
     })
-}
-
-/// Shortens a value for an error message: it may have thousands of characters.
-fn shortened(value: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&value[..value.len().min(300)]);
-    let kept: String = text.chars().take(60).collect();
-    if kept.len() < value.len() && kept.len() < text.len() {
-        format!("{kept}…")
-    } else {
-        kept
-    }
 }

@@ -5,7 +5,6 @@ mod table;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
 use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer};
 use serde::Serialize;
 use unanimo_coordinator::RaftConfig;
@@ -14,6 +13,7 @@ use unanimo_core::{AbortReason, Cause, Decision};
 use crate::checks::Audit;
 use crate::checks::in_doubt::{InDoubtSummary, InDoubtTimes};
 use crate::cluster::faults::InjectedFaults;
+use crate::quantiles::Quantiles;
 use crate::workload::load::Load;
 
 /// Maximum number of violations in the text; all are counted.
@@ -86,38 +86,6 @@ pub struct Report {
     pub transfers_per_second: f64,
     /// Duration of the load, in seconds.
     pub load_seconds: f64,
-}
-
-/// Quantiles of a distribution.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Quantiles {
-    /// 50th percentile.
-    pub p50: f64,
-    /// 99th percentile.
-    pub p99: f64,
-    /// The largest value observed.
-    pub max: f64,
-}
-
-impl Quantiles {
-    /// Quantiles of a histogram, divided by `unit`.
-    pub(crate) fn of(histogram: &Histogram<u64>, unit: f64) -> Self {
-        let at = |share| histogram.value_at_quantile(share) as f64 / unit;
-        Self {
-            p50: at(0.5),
-            p99: at(0.99),
-            max: histogram.max() as f64 / unit,
-        }
-    }
-}
-
-/// A histogram for microseconds up to ten minutes, or milliseconds up to a week, with three significant
-/// digits.
-pub(crate) fn new_histogram() -> Histogram<u64> {
-    match Histogram::new_with_bounds(1, 600_000_000, 3) {
-        Ok(histogram) => histogram,
-        Err(error) => unreachable!("the bounds are constants: {error}"),
-    }
 }
 
 /// Bounds of the randomised election timeout.

@@ -4,7 +4,8 @@ use std::fmt;
 
 use crate::checks::in_doubt::InDoubtSummary;
 use crate::counted;
-use crate::report::{ElectionTimeout, Quantiles, Report};
+use crate::quantiles::Quantiles;
+use crate::report::{ElectionTimeout, Report};
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

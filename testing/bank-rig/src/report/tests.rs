@@ -7,6 +7,7 @@ use reference_bank::transfer::Transfer;
 
 use crate::banks::files::BankFiles;
 use crate::checks::AuditCounts;
+use crate::quantiles::new_histogram;
 use crate::workload::generate::generate;
 use unanimo_core::{Timestamp, TransactionId};
 

@@ -11,7 +11,7 @@ use reference_bank::transfer::{SubmitOutcome, SubmittedTransfer, Transfer, submi
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::report::new_histogram;
+use crate::quantiles::new_histogram;
 use crate::workload::Application;
 use crate::workload::generate::Generator;
 use crate::workload::progress::Progress;

@@ -89,6 +89,11 @@ impl Progress {
         self.bar.enable_steady_tick(Duration::from_millis(100));
     }
 
+    /// Prints an event after the number of transfers that have finished.
+    pub fn print_step(&self, what: &str) {
+        self.print_event(&format!("after {} transfers: {what}", self.now().finished));
+    }
+
     /// Prints an event on a line of its own on standard error.
     pub fn print_event(&self, what: &str) {
         // A closed standard error is ignored.

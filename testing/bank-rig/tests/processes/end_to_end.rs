@@ -40,13 +40,9 @@ fn children_with(folder: &Path) -> Vec<i32> {
 /// Starts a long run, and waits until it is under load.
 fn start_under_load(folder: &Path) -> (Child, BufReader<std::process::ChildStderr>) {
     let mut run = program()
-        .args([
-            "--transfers",
-            "200000",
-            "--json",
-            "--data",
-            folder.to_str().unwrap(),
-        ])
+        .args(["--seconds", "600", "--in-flight", "4", "--no-faults", "--json"])
+        .arg("--data")
+        .arg(folder)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use bank_transfer::CLUSTER;
 use bank_transfer::banks::process;
-use bank_transfer::banks::process::BankConfig;
-use bank_transfer::cluster::CLUSTER;
+use bank_transfer::banks::process::BankArguments;
 use reference_bank::transfer::branches;
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::wire::{GetStatisticsRequest, GetTotalsRequest};
@@ -78,16 +78,17 @@ async fn assert_opens_without_loss(format: u32) {
     for (name, index) in BankName::ALL.into_iter().zip(1..) {
         let listen = ports.address(index);
         banks.push(listen.clone());
-        let config = BankConfig {
+        let config = BankArguments {
             name,
             cluster: CLUSTER.parse().unwrap(),
-            listen,
-            coordinators: vec![node.clone()],
+            listen: listen.parse().unwrap(),
+            coordinators: vec![node.parse().unwrap()],
             data: folder.path().join(name.as_str()),
             certificates: None,
             postgres: None,
             mariadb: None,
             shares_journal: false,
+            metrics: None,
         };
         tokio::spawn(async move {
             let ended = process::run(config, std::future::pending()).await;

@@ -11,14 +11,36 @@ mod tls_changes;
 
 use std::process::{Command, Output, Stdio};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 
-/// A run keeps two processors busy. Beside several others, its nodes would miss their heartbeats.
-static SERIAL: Mutex<()> = Mutex::new(());
+/// A run can keep two processors busy, and also waits much. Beside several others, its nodes would miss their
+/// heartbeats.
+const CONCURRENT_RUNS: usize = 2;
+
+static RUNS: Mutex<usize> = Mutex::new(0);
+static RUN_ENDED: Condvar = Condvar::new();
 
 thread_local! {
     /// The test's turn, from its first use of the program until its thread ends.
-    static TURN: MutexGuard<'static, ()> = SERIAL.lock();
+    static TURN: Turn = Turn::wait();
+}
+
+struct Turn;
+
+impl Turn {
+    fn wait() -> Self {
+        let mut runs = RUNS.lock();
+        RUN_ENDED.wait_while(&mut runs, |runs| *runs == CONCURRENT_RUNS);
+        *runs += 1;
+        Self
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *RUNS.lock() -= 1;
+        RUN_ENDED.notify_one();
+    }
 }
 
 fn program() -> Command {

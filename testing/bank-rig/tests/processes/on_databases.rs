@@ -2,10 +2,9 @@
 
 use std::path::Path;
 
-use bank_transfer::cluster::database::Product;
 use serde_json::Value;
 use tempfile::TempDir;
-use unanimo_harness::Flavor;
+use unanimo_harness::{DatabaseProduct, Flavor};
 
 use crate::{run, stderr, stdout};
 
@@ -28,7 +27,7 @@ fn run_audited(arguments: &[&str]) -> (Value, String) {
 
 /// `mariadb` or `mysql`, whichever comes first in `PATH`.
 fn under_test() -> String {
-    Product::from(Flavor::under_test()).to_string()
+    DatabaseProduct::from(Flavor::under_test()).to_string()
 }
 
 /// Runs transfers while the leader, a bank and the database of this bank are killed, and returns the report.
@@ -96,11 +95,11 @@ fn kills_of_bank_processes_abort_no_transfer() -> bool {
         "--bank-processes",
         "3",
         "--seconds",
-        "15",
+        "10",
         "--in-flight",
         "16",
         "--kill-bank-every",
-        "3s",
+        "2s",
         "--kill-database-every",
         "3600s",
         "--json",

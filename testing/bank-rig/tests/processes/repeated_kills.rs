@@ -102,7 +102,7 @@ fn no_vote_times_out_while_banks_are_killed() -> bool {
     assert!(report["audits"].as_u64().unwrap() > 0, "{report}");
     let is_killed = report["participant_kills"].as_u64() > Some(0);
     assert_eq!(
-        errors.contains("kill -9 of bank-south, a bank"),
+        errors.contains("kill -9 of bank-south, for"),
         is_killed,
         "{errors}"
     );

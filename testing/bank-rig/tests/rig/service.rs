@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bank_transfer::banks::process::{BankConfig, run_on};
+use bank_transfer::banks::process::{BankArguments, run_on};
 use reference_bank::wire::bank_client::BankClient;
 use reference_bank::{BankName, wire};
 use tokio::net::TcpListener;
@@ -19,17 +19,18 @@ use tonic_reflection::pb::v1::{ServerReflectionRequest, server_reflection_respon
 async fn bank(folder: &std::path::Path) -> (tokio::task::JoinHandle<()>, Channel) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let config = BankConfig {
+    let config = BankArguments {
         name: BankName::North,
         cluster: "test".parse().unwrap(),
-        listen: address.clone(),
+        listen: address.parse().unwrap(),
         // An address without a server.
-        coordinators: vec!["127.0.0.1:1".to_owned()],
+        coordinators: vec!["127.0.0.1:1".parse().unwrap()],
         data: folder.join("bank"),
         certificates: None,
         postgres: None,
         mariadb: None,
         shares_journal: false,
+        metrics: None,
     };
     let serving = tokio::spawn(async move {
         let error = run_on(listener, config, std::future::pending())
