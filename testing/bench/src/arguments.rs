@@ -6,9 +6,9 @@ use std::time::Duration;
 use bench::loads::Load;
 use bench::program_comparison::MIN_PAIRS;
 use bench::single_point::SinglePoint;
-use bench::{AdapterSettings, BankConfig, DatabaseUrl, MAX_MEMBERS, PaymentMode, Size, Storage};
-use clap::{ArgGroup, Args, Parser, Subcommand};
-use unanimo_core::{ClusterId, ParticipantId};
+use bench::{AdapterSettings, BankArguments, MAX_MEMBERS, PaymentMode, Size, Storage};
+use clap::{ArgGroup, Parser, Subcommand};
+use unanimo_harness::duration;
 
 /// Measures what a transaction costs, compared with the same changes without one.
 #[derive(Debug, Parser)]
@@ -19,44 +19,43 @@ pub(crate) struct Arguments {
     /// Print JSON lines.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Also write an HTML page with charts.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["single", "retained", "bank"])]
-    pub(crate) html: Option<PathBuf>,
-    /// Measure these loads instead of the usual points; all of them if none is named.
+    /// Measure these loads. All of them are measured if none is named, and nothing else is chosen.
     #[arg(long, value_name = "NAME", num_args = 0.., value_delimiter = ',')]
-    #[arg(conflicts_with_all = ["only", "retained", "http", "html", "pairs", "in_flight", "members", "hot", "nodes", "seconds"])]
+    #[arg(conflicts_with_all = ["only", "retained", "http", "pairs", "in_flight", "members", "hot", "nodes", "seconds"])]
     loads: Option<Vec<Load>>,
     /// With --loads: the timeout of payments during an overload and beside a dead participant. The duration of
     /// these loads is proportional to it.
     #[arg(long, value_name = "SECONDS", default_value_t = 10, requires = "loads")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=60))]
     pub(crate) timeout: u64,
-    /// Where the banks keep their accounts. Default: journal, but postgres for --loads. A database without
-    /// another choice of what to measure stands for --loads.
+    /// Where the banks keep their accounts. Default: postgres for the loads, and otherwise journal.
     #[arg(long, value_name = "STORAGE")]
     pub(crate) bank: Option<Storage>,
     #[command(flatten)]
     pub(crate) adapter: AdapterSettings,
-    /// Use TLS on all connections. By default TLS is used only to compare it with plain text.
+    /// Use TLS on all connections.
     #[arg(long, conflicts_with = "against")]
     pub(crate) tls: bool,
     /// Take the answer to a transaction once it is decided, instead of once the banks have applied it.
     #[arg(long, conflicts_with = "against")]
     pub(crate) early_answer: bool,
-    /// Measure only the most important points, within two minutes. With --loads: fewer and shorter turns.
+    /// Measure the loads in fewer and shorter turns, or --http in shorter ones.
     #[arg(long, conflicts_with_all = ["only", "retained"])]
     pub(crate) quick: bool,
-    /// Number of turns at each point, instead of 5. With --loads: instead of 9, or 3 with --quick.
+    /// Number of turns, instead of 9, or 3 with --quick. With --http: instead of 5.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["only", "retained"])]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     pub(crate) turns: Option<u8>,
-    /// Measure what this many retained transactions cost a node, and a tenth of them, instead of the usual
-    /// points.
+    /// Time for each variant in each turn, such as 500ms.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["only", "retained"])]
+    #[arg(value_parser = duration(Duration::from_millis(50)..=Duration::from_secs(600)))]
+    pub(crate) turn_length: Option<Duration>,
+    /// Measure what this many retained transactions cost a node, and a tenth of them.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["single", "bank", "tls", "early_answer"])]
     #[arg(value_parser = clap::value_parser!(u64).range(bench::retention_cost::MIN_RETAINED..))]
     pub(crate) retained: Option<u64>,
-    /// Compare HTTP and JSON with unary gRPC calls, instead of the usual points.
-    #[arg(long, conflicts_with_all = ["single", "retained", "bank", "tls", "early_answer", "html"])]
+    /// Compare HTTP and JSON with unary gRPC calls.
+    #[arg(long, conflicts_with_all = ["single", "retained", "bank", "tls", "early_answer"])]
     pub(crate) http: bool,
     /// Measure one payment mode only, for profiling.
     #[arg(long, value_name = "MODE")]
@@ -108,66 +107,24 @@ pub(crate) enum Command {
     Bank(BankArguments),
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct BankArguments {
-    #[arg(long)]
-    name: ParticipantId,
-    #[arg(long)]
-    cluster: ClusterId,
-    #[arg(long)]
-    listen: String,
-    #[arg(long)]
-    advertise: String,
-    #[arg(long, value_delimiter = ',')]
-    coordinators: Vec<String>,
-    #[arg(long)]
-    data: PathBuf,
-    #[arg(long)]
-    certificates: Option<PathBuf>,
-    #[arg(long)]
-    postgres: Option<String>,
-    #[arg(long)]
-    mariadb: Option<String>,
-    #[command(flatten)]
-    adapter: AdapterSettings,
-}
-
-impl From<BankArguments> for BankConfig {
-    fn from(bank: BankArguments) -> Self {
-        let postgres = bank.postgres.map(DatabaseUrl::Postgres);
-        let mariadb = bank.mariadb.map(DatabaseUrl::MariaDb);
-        Self {
-            name: bank.name,
-            cluster: bank.cluster,
-            listen: bank.listen,
-            advertise: bank.advertise,
-            coordinators: bank.coordinators,
-            data: bank.data,
-            certificates: bank.certificates,
-            database: postgres.or(mariadb),
-            adapter: bank.adapter,
-        }
-    }
-}
-
 impl Arguments {
     /// The loads that were requested, if any. An empty list stands for all.
     pub(crate) fn loads(&self) -> Option<&[Load]> {
-        let has_database = self.bank.is_some_and(|bank| bank != Storage::Journal);
-        let is_implied = has_database && self.one().is_none() && self.retained.is_none();
+        let is_implied = self.one().is_none() && self.retained.is_none() && !self.http;
         self.loads.as_deref().or(is_implied.then_some(&[]))
     }
 
     /// Refuses the combinations that depend on more than the presence of two flags.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
-        if self.against.is_some() && self.loads.is_none() && (self.quick || self.turns.is_some()) {
-            return Err(
-                "--quick and --turns do not apply to --against without --loads; use --seconds and --pairs",
-            );
+        if self.against.is_some()
+            && self.loads.is_none()
+            && (self.quick || self.turns.is_some() || self.turn_length.is_some())
+        {
+            return Err("--against without --loads has no turns; use --seconds and --pairs");
         }
         let is_on_files = self
             .bank
-            .map_or(self.loads.is_none(), |bank| bank == Storage::Journal);
+            .map_or(self.loads().is_none(), |bank| bank == Storage::Journal);
         if is_on_files && self.adapter.kind.is_some() {
             return Err("--kind needs banks in a database; choose one with --bank");
         }

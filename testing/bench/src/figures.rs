@@ -1,11 +1,22 @@
 //! Statistics over slices of time: throughput, latency and resource usage of one payment mode.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use crate::system::counters::{Counters, ResourceUsage};
+
+/// Variants are measured alternately, because a machine's speed changes within minutes. A turn measures each
+/// variant once.
+#[derive(Clone, Copy, Debug)]
+pub struct Turns {
+    /// Number of turns: figures are medians over them.
+    pub count: usize,
+    /// Time for each variant in each turn.
+    pub duration: Duration,
+}
 
 /// The measurements of one slice: an uninterrupted interval of load in one payment mode.
 pub(crate) struct Slice {
@@ -21,6 +32,21 @@ pub(crate) struct Slice {
 }
 
 impl Slice {
+    /// Checks that the payments were acknowledged after forced writes. Applies only at one in flight, where
+    /// group commit has no effect.
+    pub(crate) fn check_forced(&self) -> Result<(), String> {
+        let (syncs, committed) = (
+            self.used.processes.values().map(|used| used.syncs).sum::<u64>(),
+            self.committed,
+        );
+        match syncs >= committed {
+            true => Ok(()),
+            false => Err(format!(
+                "{committed} single payments made only {syncs} forced writes, so they are not durable"
+            )),
+        }
+    }
+
     /// The median latency, in microseconds.
     pub(crate) fn median_us(&self) -> f64 {
         self.latencies.value_at_quantile(0.5) as f64
@@ -100,12 +126,6 @@ impl Figures {
     /// CPU seconds for a thousand payments, of all processes whose name has this prefix.
     pub fn cpu_seconds_per_1000(&self, name: &str) -> f64 {
         self.costs(name).map(|cost| cost.cpu_seconds_per_1000).sum()
-    }
-
-    /// Resident memory of the largest coordinator.
-    pub fn coordinator_mib(&self) -> f64 {
-        let resident = self.costs("coordinator").map(|cost| cost.resident_mib);
-        resident.fold(0.0, f64::max)
     }
 
     fn costs(&self, name: &str) -> impl Iterator<Item = &Cost> {
@@ -190,6 +210,12 @@ mod tests {
                 processes: processes.map(|(name, used)| (name.to_owned(), used)).into(),
             },
         }
+    }
+
+    #[test]
+    fn single_payments_need_a_forced_write_each() {
+        assert_eq!(slice(1.0, 1, 50).check_forced(), Ok(()));
+        assert!(slice(1.0, 1, 51).check_forced().is_err());
     }
 
     #[test]

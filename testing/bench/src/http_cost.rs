@@ -2,9 +2,10 @@
 
 use std::fmt;
 
+use bank_transfer::BoxError;
 use serde::Serialize;
 
-use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
+use crate::cluster::testbed::{Testbed, with_testbed};
 use crate::figures::median;
 use crate::load::DirectCalls;
 use crate::ratio::write_ratios;
@@ -33,8 +34,8 @@ pub struct Throughputs {
 }
 
 /// Measures both kinds of requests.
-pub async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<HttpCost, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+pub async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<HttpCost, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         Ok(HttpCost {
             with_key: compare(testbed, true, turns).await?,
             with_id: compare(testbed, false, turns).await?,
@@ -43,8 +44,8 @@ pub async fn measure(settings: &ClusterSettings, turns: Turns) -> Result<HttpCos
     .await
 }
 
-async fn compare(testbed: &mut Testbed<'_>, has_key: bool, turns: Turns) -> Result<Throughputs, Problem> {
-    let leader = testbed.observer.wait_until_idle().await?.node;
+async fn compare(testbed: &mut Testbed<'_>, has_key: bool, turns: Turns) -> Result<Throughputs, BoxError> {
+    let leader = testbed.wait_until_idle().await?.node;
     let address = testbed.world.cluster.address(leader);
     let callers = [
         DirectCalls::http(address, has_key),

@@ -3,14 +3,14 @@
 mod arguments;
 
 use std::fmt::Display;
-use std::fs;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use bank_transfer::BoxError;
 use bench::loads::LoadPlan;
 use bench::program_comparison::Comparison;
-use bench::{ClusterSettings, Plan, folder_on_disk, http_cost, retention_cost, single_point};
+use bench::{ClusterSettings, Turns, folder_on_disk, http_cost, retention_cost, single_point};
 use clap::Parser as _;
 use serde::Serialize;
 use unanimo_harness::{exit_with_parent, open_log};
@@ -25,15 +25,13 @@ const INTERRUPTED: u8 = 130;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-type AnyError = Box<dyn std::error::Error>;
-
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let log = open_log(arguments.command.is_some());
     // Uses the same runtime configuration as a `unanimo` node. The processes share the CPUs, so no process
     // needs a worker for each CPU.
     let runtime = unanimo_program::runtime();
-    let result = runtime.map_err(AnyError::from).and_then(|runtime| {
+    let result = runtime.map_err(BoxError::from).and_then(|runtime| {
         runtime.block_on(async {
             match arguments.command {
                 Some(command) => serve(command).await.map(|()| ExitCode::SUCCESS),
@@ -48,16 +46,16 @@ fn main() -> ExitCode {
 }
 
 /// Runs one process of the benchmark.
-async fn serve(command: Command) -> Result<(), AnyError> {
+async fn serve(command: Command) -> Result<(), BoxError> {
     exit_with_parent()?;
     match command {
         Command::Coordinator { config, probe } => bench::serve_coordinator(&config, &probe).await?,
-        Command::Bank(bank) => bench::serve_bank(bank.into()).await?,
+        Command::Bank(bank) => bench::serve_bank(bank).await?,
     }
     Ok(())
 }
 
-async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
+async fn measure(arguments: Arguments) -> Result<ExitCode, BoxError> {
     // Installs the signal handler before the run starts, so that an interrupted run can stop its child
     // processes.
     let interrupted = until_terminated()?;
@@ -71,7 +69,7 @@ async fn measure(arguments: Arguments) -> Result<ExitCode, AnyError> {
     }
 }
 
-async fn run(arguments: Arguments) -> Result<(), AnyError> {
+async fn run(arguments: Arguments) -> Result<(), BoxError> {
     arguments.check()?;
     let executable = std::env::current_exe()?;
     let settings = ClusterSettings {
@@ -89,6 +87,7 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
             storage: arguments.bank,
             quick: arguments.quick,
             turns: arguments.turns.map(usize::from),
+            turn_length: arguments.turn_length,
             timeout: Duration::from_secs(arguments.timeout),
             against: arguments.against.clone(),
         };
@@ -96,18 +95,12 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
         for (load, storage) in plan.select(loads, settings.adapter.kind)? {
             progress(load.name());
             let rows = plan.measure(load, storage, &settings).await;
-            for row in rows.map_err(|error| error as AnyError)? {
+            for row in rows? {
                 print(&row, arguments.json)?;
             }
         }
         return Ok(());
     }
-    let mut plan = if arguments.quick {
-        Plan::quick()
-    } else {
-        Plan::full()
-    };
-    plan.turns.count = arguments.turns.map_or(plan.turns.count, usize::from);
     if let (Some(one), Some(other)) = (arguments.one(), &arguments.against) {
         let comparison = Comparison {
             other: other.clone(),
@@ -123,36 +116,23 @@ async fn run(arguments: Arguments) -> Result<(), AnyError> {
     if let Some(one) = arguments.one() {
         return print(&single_point::measure(&settings, one).await?, arguments.json);
     }
-    if arguments.http {
-        return print(&http_cost::measure(&settings, plan.turns).await?, arguments.json);
-    }
     if let Some(decisions) = arguments.retained {
         let retained = retention_cost::measure(&settings.folder, decisions, progress).await?;
         return print(&retained, arguments.json);
     }
-    let results = bench::run(&settings, &plan, progress).await?;
-    // Prints the figures first, so that they are not lost if writing the HTML page fails.
-    print_lines(&results, results.to_json_lines(), arguments.json)?;
-    if let Some(file) = &arguments.html {
-        let written = fs::write(file, results.to_html());
-        written.map_err(|error| format!("cannot write {} (--html): {error}", file.display()))?;
-    }
-    Ok(())
+    // Only --http is left.
+    let usual = Duration::from_millis(if arguments.quick { 700 } else { 2000 });
+    let turns = Turns {
+        count: arguments.turns.map_or(5, usize::from),
+        duration: arguments.turn_length.unwrap_or(usual),
+    };
+    print(&http_cost::measure(&settings, turns).await?, arguments.json)
 }
 
-fn print(measured: &(impl Serialize + Display), json: bool) -> Result<(), AnyError> {
-    print_lines(measured, serde_json::to_string(measured), json)
-}
-
-fn print_lines(
-    measured: &impl Display,
-    lines: serde_json::Result<String>,
-    json: bool,
-) -> Result<(), AnyError> {
-    if json {
-        println!("{}", lines?);
-    } else {
-        println!("{measured}");
+fn print(measured: &(impl Serialize + Display), json: bool) -> Result<(), BoxError> {
+    match json {
+        true => println!("{}", serde_json::to_string(measured)?),
+        false => println!("{measured}"),
     }
     Ok(())
 }

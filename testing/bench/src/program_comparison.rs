@@ -4,15 +4,14 @@
 //! flags that select a single point, such as `--only`.
 
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use tokio::process::Command;
 
-use crate::databases::{AdapterSettings, Storage};
+use crate::bank::settings::{AdapterSettings, Storage};
+use crate::cluster::world::new_folder;
 use crate::ratio::{Ratio, write_ratios};
 use crate::single_point::SinglePoint;
 
@@ -71,45 +70,6 @@ pub struct ComparisonResult {
     pub pairs: Vec<Pair>,
 }
 
-/// A build could not be measured.
-#[derive(Debug, Error)]
-pub enum CompareError {
-    /// The build's data folder cannot be created.
-    #[error("cannot create a folder in {} (--data): {source}", folder.display())]
-    Folder {
-        /// The folder for the data of all processes.
-        folder: PathBuf,
-        /// The error that the operating system reported.
-        source: io::Error,
-    },
-    /// The program cannot be executed.
-    #[error("cannot run {}: {source}", program.display())]
-    Run {
-        /// Path of the build's executable.
-        program: PathBuf,
-        /// The error that the operating system reported.
-        source: io::Error,
-    },
-    /// The program exited with a failure status.
-    #[error("{} printed no figures ({status}): {stderr}", program.display())]
-    Failed {
-        /// Path of the build's executable.
-        program: PathBuf,
-        /// The exit code, or the signal that ended it.
-        status: std::process::ExitStatus,
-        /// The program's standard error, which may explain the failure.
-        stderr: String,
-    },
-    /// The output is not a `bench` report.
-    #[error("{} printed output that is not a `bench` report: {source}", program.display())]
-    Unknown {
-        /// Path of the build's executable.
-        program: PathBuf,
-        /// Why the output does not parse as a report.
-        source: serde_json::Error,
-    },
-}
-
 /// The fields of a build's JSON output that are compared.
 #[derive(Deserialize)]
 struct BuildOutput {
@@ -130,7 +90,7 @@ struct ReportedLatency {
 
 impl Comparison {
     /// Measures all pairs. `progress` receives progress messages.
-    pub async fn run(&self, progress: impl Fn(&str)) -> Result<ComparisonResult, CompareError> {
+    pub async fn run(&self, progress: impl Fn(&str)) -> Result<ComparisonResult, String> {
         let mut pairs = Vec::new();
         for number in 1..=self.pairs {
             progress(&format!("pair {number} of {}", self.pairs));
@@ -153,16 +113,10 @@ impl Comparison {
         Ok(ComparisonResult::of(pairs))
     }
 
-    async fn turn(&self, program: &Path) -> Result<BuildFigures, CompareError> {
-        let run = |source| CompareError::Run {
-            program: program.to_owned(),
-            source,
-        };
+    async fn turn(&self, program: &Path) -> Result<BuildFigures, String> {
+        let name = program.display();
         // This process owns the folder, because a build that is killed cannot remove its own data.
-        let folder = tempfile::tempdir_in(&self.folder).map_err(|source| CompareError::Folder {
-            folder: self.folder.clone(),
-            source,
-        })?;
+        let folder = new_folder(&self.folder)?;
         let SinglePoint {
             mode,
             in_flight,
@@ -189,19 +143,17 @@ impl Comparison {
             .kill_on_drop(true)
             .output()
             .await
-            .map_err(run)?;
+            .map_err(|error| format!("cannot run {name}: {error}"))?;
         if !output.status.success() {
-            return Err(CompareError::Failed {
-                program: program.to_owned(),
-                status: output.status,
-                stderr: String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-            });
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            return Err(format!(
+                "{name} printed no figures ({}): {}",
+                output.status,
+                stderr.trim()
+            ));
         }
-        let report: BuildOutput =
-            serde_json::from_slice(&output.stdout).map_err(|source| CompareError::Unknown {
-                program: program.to_owned(),
-                source,
-            })?;
+        let report: BuildOutput = serde_json::from_slice(&output.stdout)
+            .map_err(|error| format!("{name} printed output that is not a `bench` report: {error}"))?;
         Ok(BuildFigures {
             per_second: report.figures.per_second,
             p50_us: report.figures.latency_us.p50,
@@ -319,7 +271,7 @@ mod tests {
         let older = build(folder.path(), "older", &figures(1.0, 1.0, 1.0));
         let mut comparison = comparison(folder.path(), older.clone(), older);
         comparison.one.hot = true;
-        let error = comparison.run(|_| ()).await.unwrap_err().to_string();
+        let error = comparison.run(|_| ()).await.unwrap_err();
         assert!(error.contains("unexpected argument in '--hot --json"), "{error}");
     }
 
@@ -330,7 +282,7 @@ mod tests {
         let refused = comparison(&missing, "/bin/false".into(), "/bin/false".into())
             .run(|_| ())
             .await;
-        let error = refused.unwrap_err().to_string();
+        let error = refused.unwrap_err();
         let expected = format!("cannot create a folder in {}", missing.display());
         assert!(error.starts_with(&expected), "{error}");
     }
@@ -352,7 +304,7 @@ mod tests {
             ),
         ] {
             let refused = comparison(folder.path(), other, this.clone()).run(|_| ()).await;
-            let error = refused.unwrap_err().to_string();
+            let error = refused.unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use bank_transfer::BoxError;
 use serde::Serialize;
 
-use crate::cluster::testbed::{TestbedError, with_testbed};
+use crate::cluster::testbed::with_testbed;
 use crate::{ClusterSettings, Figures, Pace, PaymentMode, Size};
 
 /// A single point.
@@ -33,12 +34,13 @@ pub struct PointReport {
 }
 
 /// Measures one point in a single slice.
-pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, TestbedError> {
-    with_testbed(settings, one.size, one.hot, async |testbed| {
+pub async fn measure(settings: &ClusterSettings, one: SinglePoint) -> Result<PointReport, BoxError> {
+    with_testbed(settings, one.size, async |testbed| {
+        testbed.payer.accounts.hot = one.hot;
         let slice = testbed
             .slice(one.mode, Pace::InFlight(one.in_flight), one.duration)
             .await?;
-        let leader = testbed.observer.wait_until_idle().await?.node;
+        let leader = testbed.wait_until_idle().await?.node;
         Ok(PointReport {
             figures: Figures::of(&[slice]),
             leader: format!("coordinator-{leader}"),

@@ -8,10 +8,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 fn bench(data: &Path, arguments: &[&str]) -> Output {
-    // Two runs at a time: each takes all processors, and more would starve their leaders into elections.
+    // Two closed loops at a time: each takes all processors, and more would starve their leaders into
+    // elections. The other loads mostly wait.
     static SLOTS: [Mutex<()>; 2] = [Mutex::new(()), Mutex::new(())];
     static RUNS: AtomicUsize = AtomicUsize::new(0);
-    let _slot = SLOTS[RUNS.fetch_add(1, Ordering::Relaxed) % SLOTS.len()].lock();
+    let waits = ["overload", "dead-participant", "delay"]
+        .iter()
+        .any(|load| arguments.contains(load));
+    let _slot = (!waits).then(|| SLOTS[RUNS.fetch_add(1, Ordering::Relaxed) % SLOTS.len()].lock());
     Command::new(env!("CARGO_BIN_EXE_bench"))
         .arg("--data")
         .arg(data)
@@ -25,9 +29,9 @@ fn folder() -> tempfile::TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
-/// The figures of a payment mode, measured for five seconds. None if the run failed.
+/// The figures of a payment mode, measured for a second. None if the run failed.
 fn measure(data: &Path, mode: &str, tls: Option<&str>) -> Option<serde_json::Value> {
-    let arguments = ["--only", mode, "--in-flight", "1", "--seconds", "5", "--json"];
+    let arguments = ["--only", mode, "--in-flight", "1", "--seconds", "1", "--json"];
     let arguments: Vec<&str> = arguments.into_iter().chain(tls).collect();
     let output = bench(data, &arguments);
     if !output.status.success() {
@@ -53,7 +57,7 @@ fn each_payment_mode_reports_figures_and_removes_its_data() {
         let figures = figures.unwrap_or_else(|| panic!("{mode}: every run failed or had refused payments"));
         let text = figures.to_string();
         assert!(figures["made"].as_u64() > Some(0), "{mode}: {text}");
-        assert!(figures["syncs"].as_f64() > Some(0.0), "{mode}: {text}");
+        assert!(figures["syncs"].as_f64() >= Some(1.0), "{mode}: {text}");
         // Three coordinators, two banks, and the load generator.
         assert_eq!(figures["processes"].as_object().unwrap().len(), 6);
         let left = std::fs::read_dir(data.path()).unwrap().count();
@@ -65,7 +69,12 @@ fn each_payment_mode_reports_figures_and_removes_its_data() {
 fn http_is_compared_with_grpc() {
     let data = folder();
     // Direct calls are not retried, so an election ends the run.
-    let mut runs = (0..3).map(|_| bench(data.path(), &["--http", "--quick", "--turns", "1", "--json"]));
+    let mut runs = (0..3).map(|_| {
+        bench(
+            data.path(),
+            &["--http", "--turn-length", "100ms", "--turns", "1", "--json"],
+        )
+    });
     let output = runs.find(|output| {
         eprintln!("{output:?}");
         output.status.success()
@@ -106,6 +115,8 @@ fn rows(loads: &str, arguments: &[&str]) -> Vec<serde_json::Value> {
         "--quick",
         "--turns",
         "1",
+        "--turn-length",
+        "100ms",
         "--timeout",
         "2",
         "--json",

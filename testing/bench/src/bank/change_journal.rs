@@ -12,7 +12,7 @@ use unanimo_core::TransactionId;
 use unanimo_journal::{AppendError, Disk, Journal, JournalFailure, OpenError, Options, Sequence, Writer};
 use unanimo_table::Checkpointer;
 
-use super::BANK;
+use super::operations::BANK;
 
 /// Changes between checkpoints: enough that most accounts change more than once, and few enough that recovery
 /// reads little. The memtable holds up to about 1.5 times as many.

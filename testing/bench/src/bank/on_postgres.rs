@@ -1,136 +1,107 @@
-//! The bank on PostgreSQL. It makes a change in a prepared transaction, as a reservation, or with a plain
+//! The bank on PostgreSQL makes a change in a prepared transaction, as a reservation, or with a plain
 //! statement.
 
-use std::sync::Arc;
-
+use bank_transfer::banks::database::connect_to_postgres;
+use bank_transfer::banks::sql::{Statements as _, move_money};
 use bytes::Bytes;
 use reference_bank::Operation;
 use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
-use unanimo_participant::{Enlistment, ParticipantOptions};
-use unanimo_postgres::tokio_postgres::{Client, Error, NoTls, Statement, connect};
-use unanimo_postgres::{
-    BoxError, ConnectError, Escrow, Postgres, PostgresOptions, Reservation, Reservations, Sql, Vote,
-};
+use unanimo_participant::{Enlistment, Participant, ParticipantOptions};
+use unanimo_postgres::tokio_postgres::{Client, Error, Statement};
+use unanimo_postgres::{BoxError, Postgres, PostgresOptions, Reservation, Sql, Vote};
 
-use super::plain_sql::{PlainConnection, PlainConnections, REFUSED, failed, not_interactive};
+use super::operations::{account_and_amount, decode_change, to_operation, to_result};
+use super::plain_sql::{PlainConnection, PlainConnections, not_interactive, vote};
+use super::settings::{AdapterSettings, BankKind};
+use super::tables::escrow;
 use super::work::Work;
-use super::{account_and_amount, decode_change, escrow, to_operation, to_result};
-use crate::databases::{AdapterSettings, BankKind};
 use crate::wire::{self, bank_server};
 
-const SCHEMA: &str = "
-    create table if not exists accounts (account int primary key, balance bigint not null check (balance >= 0));
-    create table if not exists changes (id uuid primary key, account int not null, amount bigint not null)";
-/// Replaces the accounts of [`SCHEMA`], so that only an escrow pays for its further columns.
-const ESCROW_ACCOUNTS: &str = "
-    create table if not exists accounts (
-        account int primary key, balance bigint not null check (balance >= 0),
-        pending_debits bigint not null default 0, pending_credits bigint not null default 0,
-        check (balance - pending_debits >= 0))";
-const UPDATE: &str = "update accounts set balance = balance + $2 where account = $1 and balance + $2 >= 0";
-const INSERT: &str = "insert into changes values ($1::text::uuid, $2, $3)";
-/// Inserts no row if the account does not exist.
-const INSERT_CREDIT: &str =
-    "insert into changes select $1::text::uuid, account, $3 from accounts where account = $2";
-const DELETE: &str = "delete from changes where id = $1::text::uuid";
-/// [`UPDATE`] and [`INSERT`] in one statement.
+/// Changes a balance and writes the ledger in one statement.
 const CHANGE: &str = "
     with changed as (
-        update accounts set balance = balance + $3 where account = $2 and balance + $3 >= 0 returning account)
-    insert into changes select $1::text::uuid, account, $3 from changed";
+        update accounts set balance_cents = balance_cents + $3 where account = $2 and balance_cents + $3 >= 0
+        returning account)
+    insert into ledger select $1::text::uuid, null, account, $3 from changed";
+/// Records a credit without changing the balance. Inserts no row if the account does not exist.
+const RECORD_CREDIT: &str =
+    "insert into ledger select $1::text::uuid, null, account, $3 from accounts where account = $2";
+const ERASE: &str = "delete from ledger where transaction = $1::text::uuid";
 
-/// A bank whose accounts are in PostgreSQL. Clones share their state.
-#[derive(Clone)]
+/// A bank whose accounts are in PostgreSQL.
 pub(crate) struct PostgresBank {
+    /// The resource manager of prepared transactions.
     pub(crate) postgres: Postgres,
-    plain: Arc<PlainConnections<PlainPostgres>>,
+    plain: PlainConnections<PlainPostgres>,
     settings: AdapterSettings,
     work: Work,
 }
 
 impl PostgresBank {
-    /// Connects the resource manager of this participant.
     pub(crate) async fn connect(
         url: &str,
         participant: &ParticipantOptions,
-        adapter: AdapterSettings,
-    ) -> Result<Self, ConnectError> {
+        settings: AdapterSettings,
+    ) -> Result<Self, BoxError> {
         let mut options = PostgresOptions::new(url, participant);
-        adapter.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
-        let connections = options.connections + options.finishing_connections;
-        let work = Work::new(adapter);
+        settings.set_pool_sizes(&mut options.connections, &mut options.finishing_connections);
+        let plain = PlainConnections::new(url, options.connections + options.finishing_connections);
+        let work = Work::new(settings);
         let shared = work.clone();
         let run = async move |sql: &mut Sql, operation: Bytes| {
-            apply_change(sql, decode_change(&operation)?, &shared, adapter.one_statement).await
+            apply_change(sql, decode_change(&operation)?, &shared, settings.one_statement).await
         };
         Ok(Self {
             postgres: Postgres::connect_with(options).await?.operation_bytes(run),
-            plain: Arc::new(PlainConnections::new(url, connections)),
-            settings: adapter,
+            plain,
+            settings,
             work,
         })
     }
 
-    /// The resource manager of a bank that makes a reservation for each change.
-    pub(crate) fn reservations(&self) -> Reservations<AccountReservation> {
-        self.postgres
-            .clone()
-            .reservation(AccountReservation(self.work.clone()))
-    }
-
-    /// The resource manager of a bank whose accounts are an escrow. Creates the tables, which it checks.
-    pub(crate) async fn escrow(&self) -> Result<Reservations<Escrow>, BoxError> {
-        let client = client(&self.plain.url).await?;
-        client
-            .batch_execute(&format!("{ESCROW_ACCOUNTS}; {SCHEMA}"))
-            .await?;
-        Ok(self.postgres.clone().escrow(escrow()).await?)
-    }
-
-    /// Creates the tables, and opens accounts with this balance.
-    pub(crate) async fn open_accounts(&self, accounts: u32, balance: u64) -> Result<(), Error> {
-        let client = client(&self.plain.url).await?;
-        client.batch_execute(SCHEMA).await?;
-        let insert = format!(
-            "insert into accounts select account, {balance} from generate_series(0, {accounts} - 1) account"
-        );
-        client.batch_execute(&insert).await
+    /// Starts the participant, with the resource manager of the bank's kind.
+    pub(super) async fn start(&self, options: ParticipantOptions) -> Result<Participant, BoxError> {
+        let postgres = self.postgres.clone();
+        Ok(match self.settings.kind.unwrap_or(BankKind::Prepared) {
+            BankKind::Prepared => Participant::start(options, postgres).await?,
+            BankKind::Reservations => {
+                Participant::start(
+                    options,
+                    postgres.reservation(AccountReservation(self.work.clone())),
+                )
+                .await?
+            }
+            BankKind::Escrow => Participant::start(options, postgres.escrow(escrow()).await?).await?,
+        })
     }
 }
 
 /// Makes a change in the SQL transaction of a branch.
 async fn apply_change(
-    sql: &Sql,
+    sql: &mut Sql,
     change: Operation,
     work: &Work,
     one_statement: bool,
 ) -> Result<Vote, BoxError> {
     work.perform().await;
-    let is_applied = match one_statement {
-        true => record(sql, CHANGE, change).await?,
-        false => update(sql, change).await? && record(sql, INSERT, change).await?,
-    };
-    Ok(if is_applied { Vote::Yes } else { Vote::no(REFUSED) })
-}
-
-/// Changes the balance. False if there is no such account, or too little money.
-async fn update(sql: &Sql, change: Operation) -> Result<bool, Error> {
-    let (account, amount) = account_and_amount(change);
-    Ok(sql.execute(UPDATE, &[&account.cast_signed(), &amount]).await? == 1)
+    match one_statement {
+        true => Ok(vote(insert(sql, CHANGE, change).await?)),
+        false => move_money(sql, change).await,
+    }
 }
 
 /// Runs a statement that inserts the change under the id of its transaction. False if it inserts no row.
-async fn record(sql: &Sql, statement: &str, change: Operation) -> Result<bool, Error> {
+async fn insert(sql: &Sql, statement: &str, change: Operation) -> Result<bool, Error> {
     let (id, (account, amount)) = (sql.transaction().to_string(), account_and_amount(change));
     Ok(sql
-        .execute(statement, &[&id, &account.cast_signed(), &amount])
+        .execute(statement, &[&id, &account.to_string(), &amount])
         .await?
         == 1)
 }
 
 /// Runs the operation of a branch as a reservation, in the same steps as the bank on MariaDB.
-pub(crate) struct AccountReservation(Work);
+struct AccountReservation(Work);
 
 impl Reservation for AccountReservation {
     type Operation = Vec<u8>;
@@ -142,29 +113,28 @@ impl Reservation for AccountReservation {
     async fn reserve(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<Vote, BoxError> {
         let change = decode_change(operation)?;
         self.0.perform().await;
-        let is_possible = match change.debited().is_some() {
-            true => update(sql, change).await?,
-            false => record(sql, INSERT_CREDIT, change).await?,
-        };
-        Ok(if is_possible { Vote::Yes } else { Vote::no(REFUSED) })
+        Ok(vote(match account_and_amount(change) {
+            (account, debit @ ..0) => sql.add(account, debit).await?,
+            _ => insert(sql, RECORD_CREDIT, change).await?,
+        }))
     }
 
     async fn confirm(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
         let change = decode_change(operation)?;
-        match change.debited().is_some() {
-            true => record(sql, INSERT, change).await?,
-            false => update(sql, change).await?,
-        };
-        Ok(())
+        match account_and_amount(change) {
+            (_, ..0) => sql.record(change).await,
+            (account, credit) => sql.add(account, credit).await.map(drop),
+        }
     }
 
     async fn cancel(&self, sql: &mut Sql, operation: &Vec<u8>) -> Result<(), BoxError> {
-        if let Operation::Debit { account, amount } = decode_change(operation)? {
-            update(sql, Operation::Credit { account, amount }).await?;
-            return Ok(());
+        match account_and_amount(decode_change(operation)?) {
+            (account, debit @ ..0) => sql.add(account, -debit).await.map(drop),
+            _ => Ok(sql
+                .execute(ERASE, &[&sql.transaction().to_string()])
+                .await
+                .map(drop)?),
         }
-        sql.execute(DELETE, &[&sql.transaction().to_string()]).await?;
-        Ok(())
     }
 }
 
@@ -178,14 +148,14 @@ impl PlainConnection for PlainPostgres {
     type Error = Error;
 
     async fn connect(url: &str) -> Result<Self, Error> {
-        let client = client(url).await?;
+        let client = connect_to_postgres(url).await?;
         let change = client.prepare(CHANGE).await?;
         Ok(Self { client, change })
     }
 
     async fn change(&mut self, id: TransactionId, change: Operation) -> Result<bool, Error> {
         let (account, amount) = account_and_amount(change);
-        let (id, account) = (id.to_string(), account.cast_signed());
+        let (id, account) = (id.to_string(), account.to_string());
         Ok(self
             .client
             .execute(&self.change, &[&id, &account, &amount])
@@ -194,25 +164,8 @@ impl PlainConnection for PlainPostgres {
     }
 }
 
-async fn client(url: &str) -> Result<Client, Error> {
-    let (client, connection) = connect(url, NoTls).await?;
-    // The task's result is ignored, because connection errors also reach the client. The task ends when the
-    // client is dropped.
-    tokio::spawn(connection);
-    Ok(client)
-}
-
 #[tonic::async_trait]
 impl bank_server::Bank for PostgresBank {
-    async fn open_accounts(
-        &self,
-        request: Request<wire::OpenAccountsRequest>,
-    ) -> Result<Response<wire::OpenAccountsReply>, Status> {
-        let wire::OpenAccountsRequest { accounts, balance } = request.into_inner();
-        self.open_accounts(accounts, balance).await.map_err(failed)?;
-        Ok(Response::new(wire::OpenAccountsReply {}))
-    }
-
     async fn change_plainly(
         &self,
         request: Request<wire::ChangePlainlyRequest>,
@@ -236,22 +189,5 @@ impl bank_server::Bank for PostgresBank {
         });
         joined.await?;
         Ok(Response::new(wire::ChangeWithinReply {}))
-    }
-
-    async fn get_totals(
-        &self,
-        _: Request<wire::GetTotalsRequest>,
-    ) -> Result<Response<wire::GetTotalsReply>, Status> {
-        let totals = async {
-            let query = "select (select sum(balance) from accounts)::bigint, (select count(*) from changes)";
-            let client = client(&self.plain.url).await?;
-            client.query_one(query, &[]).await
-        };
-        let totals = totals.await.map_err(failed)?;
-        let total = |column| totals.try_get::<_, i64>(column).map(i64::cast_unsigned);
-        Ok(Response::new(wire::GetTotalsReply {
-            balance: total(0).map_err(failed)?,
-            changes: total(1).map_err(failed)?,
-        }))
     }
 }

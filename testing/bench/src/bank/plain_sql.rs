@@ -7,13 +7,18 @@ use parking_lot::Mutex;
 use reference_bank::Operation;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
-use unanimo_core::{TransactionId, error_chain};
+use unanimo_core::{TransactionId, Vote, error_chain};
 
-use super::service::read_plain_change;
+use super::operations::read_plain_change;
 use crate::wire;
 
 /// Why a change is refused.
-pub(super) const REFUSED: &str = "unknown account, or insufficient funds";
+const REFUSED: &str = "unknown account, or insufficient funds";
+
+/// The vote on a statement that changes nothing if the change is refused.
+pub(super) fn vote(is_applied: bool) -> Vote {
+    if is_applied { Vote::Yes } else { Vote::no(REFUSED) }
+}
 
 /// The answer to a call within an interactive transaction, from a bank of a kind that has none.
 pub(super) fn not_interactive() -> Status {
@@ -36,7 +41,7 @@ pub(super) trait PlainConnection: Sized + Send {
 /// A pool of connections for plain transactions, as large as both pools of the resource manager together. A
 /// connection whose transaction fails is closed.
 pub(super) struct PlainConnections<C> {
-    pub(super) url: String,
+    url: String,
     permits: Semaphore,
     idle: Mutex<Vec<C>>,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::databases::AdapterSettings;
+use super::settings::AdapterSettings;
 
 /// The work of each operation. Clones share their workers.
 #[derive(Clone)]
@@ -15,6 +15,13 @@ pub(super) struct Work {
     mean: Option<Duration>,
     /// Bounds a bank on files as its connections bound a bank in a database.
     workers: Arc<Semaphore>,
+}
+
+impl Default for Work {
+    /// No work.
+    fn default() -> Self {
+        Self::new(AdapterSettings::default())
+    }
 }
 
 impl Work {

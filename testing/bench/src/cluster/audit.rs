@@ -1,22 +1,24 @@
 //! The audit: every committed payment is applied exactly once at each of its banks, and no other one is.
+//!
+//! It compares counts and sums. The audit of `bank-transfer` follows each transaction, so it would have the load
+//! keep every payment in memory, and it knows neither plain calls nor more than two banks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bank_transfer::BoxError;
+use bank_transfer::banks::database::Database;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::time::{Instant, sleep};
-use tonic::Request;
+use reference_bank::wire::GetTotalsRequest;
+use reference_bank::wire::bank_client::BankClient;
+use tokio::time::timeout;
 use unanimo_core::{Members, ParticipantId, TransactionId};
 
-use super::observer::Observer;
-use super::testbed::{ACCOUNTS, CALL_TIMEOUT, OPENING_BALANCE, Problem, bank_failed};
+use crate::bank::tables::{ACCOUNTS, OPENING_BALANCE, totals};
 use crate::load::{Calls, Payer};
-use crate::wire::GetTotalsRequest;
-use crate::wire::bank_client::BankClient;
 
-/// How long the banks may lag behind the decisions. One that was restarted has to recover first.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout of a request for an outcome, or for the totals of a bank.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Concurrent requests for outcomes.
 const REQUESTS: usize = 256;
 
@@ -45,8 +47,8 @@ impl Audit {
         }
     }
 
-    /// Checks the number of changes at each of the payer's banks, and the sum of all balances.
-    pub(super) async fn check(&mut self, payer: &Payer, observer: &Observer) -> Result<(), Problem> {
+    /// Asks the cluster for the outcomes that the payer has not received.
+    pub(super) async fn resolve_unknown(&mut self, payer: &Payer) -> Result<(), BoxError> {
         for (banks, transactions) in std::mem::take(&mut self.unknown) {
             // An abort returns the decision if there is one, and otherwise rules out a later commit.
             let nobody = Members::default();
@@ -58,36 +60,35 @@ impl Audit {
                 decisions.iter().filter(|decision| decision.is_commit()).count(),
             );
         }
-        observer.wait_until_idle().await?;
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
-            match self.compare(payer).await {
-                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                compared => return compared,
-            }
-        }
+        Ok(())
     }
 
-    async fn compare(&self, payer: &Payer) -> Result<(), Problem> {
+    /// Checks the number of changes at each of the payer's banks, and the sum of all balances.
+    pub(super) async fn compare(&self, payer: &Payer, databases: &[Database]) -> Result<(), BoxError> {
         let (mut found, mut changes, mut committed) = (0, Vec::new(), Vec::new());
-        for (bank, channel) in &payer.banks {
-            let mut request = Request::new(GetTotalsRequest {});
-            request.set_timeout(CALL_TIMEOUT);
-            let totals = BankClient::new(channel.clone()).get_totals(request).await;
-            let totals = totals.map_err(|status| bank_failed(bank, status))?.into_inner();
-            found += totals.balance;
-            changes.push(totals.changes);
+        for (index, (bank, channel)) in payer.banks.iter().enumerate() {
+            let (balance, applied) = match databases.get(index) {
+                Some(database) => totals(database).await?,
+                None => {
+                    let mut client = BankClient::new(channel.clone());
+                    let totals = timeout(CALL_TIMEOUT, client.get_totals(GetTotalsRequest {}))
+                        .await??
+                        .into_inner();
+                    (totals.balance_cents, totals.ledger_entries)
+                }
+            };
+            found += balance;
+            changes.push(applied);
             committed.push(self.committed.get(bank).copied().unwrap_or(0));
         }
-        let expected = changes.len() as u64 * u64::from(ACCOUNTS) * OPENING_BALANCE;
+        let expected = changes.len() as u64 * u64::from(ACCOUNTS) * OPENING_BALANCE.get();
         if found == expected && changes == committed {
             return Ok(());
         }
-        Err(Problem::AuditMismatch {
-            found,
-            expected,
-            committed,
-            changes,
-        })
+        Err(format!(
+            "the balances add up to {found} instead of {expected}; the banks should have {committed:?} changes, and they \
+             have {changes:?}"
+        )
+        .into())
     }
 }

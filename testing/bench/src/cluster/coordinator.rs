@@ -2,41 +2,20 @@
 
 use std::path::Path;
 
-use thiserror::Error;
-use tokio::net::TcpListener;
-use unanimo_coordinator::{Config, ConfigError, Parts, RunError, run_with};
+use bank_transfer::BoxError;
+use bank_transfer::banks::process::listen;
+use unanimo_coordinator::{Config, Parts, run_with};
 use unanimo_transport::{Acceptor, Keepalive};
 
 use crate::system::probe::Probe;
 use crate::system::syncs::Syncs;
 use crate::wire::probe_server::ProbeServer;
 
-/// A coordinator failed to start, or stopped.
-#[derive(Debug, Error)]
-pub enum CoordinatorError {
-    /// The configuration file is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
-    /// The address cannot be bound.
-    #[error("cannot listen on {address}: {source}")]
-    Listen {
-        /// The listen address, as configured.
-        address: String,
-        /// The error of `bind`.
-        source: std::io::Error,
-    },
-    /// The node failed.
-    #[error(transparent)]
-    Run(#[from] RunError),
-    /// The server of the probe failed.
-    #[error("the probe's server failed: {0}")]
-    Probe(#[from] tonic::transport::Error),
-}
-
 /// Runs a node until it fails. The probe has its own address, so the node's own server stays unchanged.
-pub async fn serve(config: &Path, probe: &str) -> Result<(), CoordinatorError> {
+pub async fn serve(config: &Path, probe: &str) -> Result<(), BoxError> {
     let config = Config::load(config)?;
-    let (listener, probe) = (listen(&config.listen).await?, listen(probe).await?);
+    let listener = Acceptor::new(listen(&config.listen).await?);
+    let probe = Acceptor::new(listen(probe).await?);
     let syncs = Syncs::default();
     let mut parts = Parts::real(&config)?;
     parts.folder = syncs.count_disk(parts.folder);
@@ -53,14 +32,4 @@ pub async fn serve(config: &Path, probe: &str) -> Result<(), CoordinatorError> {
         ran = run_with(config, parts, incoming, std::future::pending()) => Ok(ran?),
         served = probe => Ok(served?),
     }
-}
-
-async fn listen(address: &str) -> Result<Acceptor, CoordinatorError> {
-    let listener = TcpListener::bind(address)
-        .await
-        .map_err(|source| CoordinatorError::Listen {
-            address: address.to_owned(),
-            source,
-        })?;
-    Ok(Acceptor::new(listener))
 }

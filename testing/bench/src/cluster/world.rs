@@ -5,17 +5,16 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
+use bank_transfer::BoxError;
+use bank_transfer::banks::database::Database;
 use tempfile::TempDir;
-use thiserror::Error;
-use unanimo_harness::{
-    CertificatesError, Cluster, ClusterError, ClusterOptions, ProcessError, participant_arguments,
-};
+use unanimo_harness::{Cluster, ClusterOptions, participant_arguments};
 
 use super::links::Links;
-use crate::databases::{AdapterSettings, DatabaseError, DatabaseServer, Storage};
+use crate::CLUSTER;
+use crate::bank::settings::{AdapterSettings, Storage};
+use crate::bank::tables::{ACCOUNTS, start_databases};
 
-pub(crate) const CLUSTER: &str = "bench";
 /// The name of the load generator's process, in its certificate and in the results.
 pub(crate) const LOAD: &str = "load";
 /// Maximum number of banks.
@@ -41,7 +40,7 @@ pub struct ClusterSettings {
 }
 
 /// Number of processes in a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     /// Coordinator nodes: 1, 3 or 5.
     pub nodes: u16,
@@ -76,55 +75,29 @@ pub(crate) struct World {
     // Dropped before the folder, so that no process writes into it during the removal.
     pub(crate) cluster: Cluster<Role>,
     /// One database server for each bank; empty if the banks use no database.
-    databases: Vec<DatabaseServer>,
+    pub(super) databases: Vec<Database>,
     /// Where each process serves its probe. For a bank that is its only address.
     probes: BTreeMap<Role, String>,
     pub(crate) links: Links,
     folder: TempDir,
 }
 
-/// The cluster could not be set up, or a process could not be started.
-#[derive(Debug, Error)]
-pub(crate) enum WorldError {
-    #[error("cannot create a folder in {}: {source}", parent.display())]
-    Folder {
-        /// The parent of the data folder.
-        parent: PathBuf,
-        source: io::Error,
-    },
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    #[error(transparent)]
-    Certificates(#[from] CertificatesError),
-    #[error(transparent)]
-    Database(#[from] DatabaseError),
-    #[error("cannot start a proxy: {0}")]
-    Proxy(io::Error),
-}
-
 /// A new folder inside `parent`, removed when it is dropped.
-pub(crate) fn new_folder(parent: &Path) -> Result<TempDir, WorldError> {
-    tempfile::Builder::new()
+pub(crate) fn new_folder(parent: &Path) -> Result<TempDir, String> {
+    let created = tempfile::Builder::new()
         .prefix("unanimo-bench-")
-        .tempdir_in(parent)
-        .map_err(|source| WorldError::Folder {
-            parent: parent.to_owned(),
-            source,
-        })
+        .tempdir_in(parent);
+    created.map_err(|error| format!("cannot create a folder in {} (--data): {error}", parent.display()))
 }
 
 impl World {
     /// Starts all processes with their data in a new folder.
-    pub(crate) async fn start(settings: &ClusterSettings, size: Size) -> Result<Self, WorldError> {
+    pub(crate) async fn start(settings: &ClusterSettings, size: Size) -> Result<Self, BoxError> {
         let mut world = Self::new(settings, size)?;
-        world.databases = settings
-            .storage
-            .start_servers(world.folder(), size.members)
-            .await?;
+        let (storage, kind) = (settings.storage, settings.adapter.kind);
+        world.databases = start_databases(storage, kind, world.folder(), size.members, ACCOUNTS).await?;
         if settings.proxies {
-            world.add_proxies().await.map_err(WorldError::Proxy)?;
+            world.add_proxies().await?;
         }
         world.cluster.start_nodes()?;
         for bank in 0..size.members {
@@ -137,7 +110,7 @@ impl World {
     }
 
     /// Reserves the addresses, and starts nothing.
-    fn new(settings: &ClusterSettings, size: Size) -> Result<Self, WorldError> {
+    fn new(settings: &ClusterSettings, size: Size) -> Result<Self, BoxError> {
         let folder = new_folder(&settings.folder)?;
         let options = ClusterOptions {
             nodes: size.nodes.into(),
@@ -167,7 +140,11 @@ impl World {
     async fn add_proxies(&mut self) -> io::Result<()> {
         let mut servers = self.cluster.coordinators();
         servers.extend(self.banks().map(|(_, address)| address.to_owned()));
-        servers.extend(self.databases.iter().map(DatabaseServer::address));
+        servers.extend(
+            self.databases
+                .iter()
+                .map(|database| database.server.address.clone()),
+        );
         for server in servers {
             self.links.add(server).await?;
         }
@@ -192,21 +169,23 @@ impl World {
             .collect()
     }
 
-    fn start_bank(&mut self, bank: u16, adapter: AdapterSettings) -> Result<(), WorldError> {
+    fn start_bank(&mut self, bank: u16, adapter: AdapterSettings) -> Result<(), BoxError> {
         let role = Role::Bank(bank);
         let (name, data) = (role.to_string(), self.cluster.data(role));
         let (listen, coordinators) = (&self.probes[&role], self.coordinators());
         let mut arguments = participant_arguments("bank", &name, listen, &coordinators, &data);
-        arguments
-            .extend(["--cluster", CLUSTER, "--advertise", self.links.address_of(listen)].map(str::to_owned));
+        arguments.extend(["--advertise", self.links.address_of(listen)].map(str::to_owned));
         arguments.extend(adapter.arguments());
         if let Some(certificates) = self.cluster.certificates() {
             certificates.add_participant(&name)?;
             let folder = certificates.of(&name).display().to_string();
             arguments.extend(["--certificates".to_owned(), folder]);
         }
-        if let Some(server) = self.databases.get(usize::from(bank)) {
-            arguments.extend(server.arguments(self.links.address_of(&server.address())));
+        if let Some(Database { server }) = self.databases.get(usize::from(bank)) {
+            let url = server
+                .url
+                .replace(&server.address, self.links.address_of(&server.address));
+            arguments.extend([format!("--{}", server.product), url]);
         }
         Ok(self.cluster.start_service(role, arguments)?)
     }
@@ -226,18 +205,6 @@ impl World {
     /// The folder with all data.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
-    }
-
-    /// The ids of the running processes.
-    pub(crate) fn processes(&self) -> impl Iterator<Item = (Role, u32)> {
-        self.probes()
-            .filter_map(|(role, _)| Some((role, self.cluster.id(role)?)))
-    }
-
-    /// The process ids of the banks' database servers; empty if the banks use no database.
-    pub(crate) fn servers(&self) -> impl Iterator<Item = (Role, u32)> {
-        let servers = (0..).zip(&self.databases);
-        servers.filter_map(|(bank, server)| Some((Role::Bank(bank), server.process()?)))
     }
 }
 

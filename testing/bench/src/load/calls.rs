@@ -4,12 +4,30 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
-use unanimo_core::TransactionId;
-
-use super::PaymentResult;
+use unanimo_core::{Decision, TransactionId};
 
 /// Upper limit of recorded latencies, in microseconds.
 const MAX_LATENCY_US: u64 = 120_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PaymentResult {
+    /// Committed at every bank.
+    Committed,
+    /// Refused, without effect at any bank.
+    Refused,
+    /// The client gave up without an outcome.
+    Unknown(TransactionId),
+}
+
+impl From<&Decision> for PaymentResult {
+    fn from(decision: &Decision) -> Self {
+        if decision.is_commit() {
+            Self::Committed
+        } else {
+            Self::Refused
+        }
+    }
+}
 
 /// One answered payment.
 #[derive(Clone, Copy, Debug)]

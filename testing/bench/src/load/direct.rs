@@ -18,8 +18,8 @@ use unanimo_proto::{ErrorReason, Outcome, reason_of, v1};
 use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
 
 use super::PaymentResult;
+use crate::CLUSTER;
 use crate::bank::JsonChange;
-use crate::cluster::world::CLUSTER;
 
 /// Calls one node.
 #[derive(Clone)]

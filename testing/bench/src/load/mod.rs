@@ -6,20 +6,18 @@ mod payer;
 
 use std::time::Duration;
 
-use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 #[cfg(test)]
 pub(crate) use calls::empty_histogram;
-pub(crate) use calls::{Call, Calls};
+pub(crate) use calls::{Call, Calls, PaymentResult};
 pub(crate) use direct::DirectCalls;
 pub use payer::PaymentMode;
-pub(crate) use payer::{AccountRange, PayError, Payer, PaymentResult, TIMEOUT};
+pub(crate) use payer::{AccountRange, PayError, Payer, TIMEOUT};
 
 /// Closed or open loop.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Pace {
     /// Closed loop: each reply starts the next payment.
     InFlight(usize),

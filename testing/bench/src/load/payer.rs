@@ -6,16 +6,15 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use futures::future::{join_all, try_join_all};
 use rand::RngExt as _;
-use serde::Serialize;
 use thiserror::Error;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use unanimo_client::{Client, Outcome, SubmitError};
-use unanimo_core::{Decision, Operation, ParticipantId, TransactionId};
+use unanimo_core::{Operation, ParticipantId};
 use unanimo_proto::ErrorReason;
 
-use super::DirectCalls;
+use super::{DirectCalls, PaymentResult};
 use crate::bank::{JsonChange, to_escrow_operation, to_operation};
 use crate::wire::bank_client::BankClient;
 use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
@@ -24,8 +23,7 @@ use crate::wire::{ChangePlainlyRequest, ChangeWithinRequest};
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a payment is made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum PaymentMode {
     /// One plain call to each bank, in parallel. Each call is durable on its own, but the payment is not
     /// atomic.
@@ -60,16 +58,6 @@ pub(crate) struct AccountRange {
     pub(crate) count: u32,
     /// Whether every payment debits the same (hot) account at the first bank.
     pub(crate) hot: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PaymentResult {
-    /// Committed at every bank.
-    Committed,
-    /// Refused, without effect at any bank.
-    Refused,
-    /// The client gave up without an outcome.
-    Unknown(TransactionId),
 }
 
 /// A payment that is wrong in itself, or whose outcome the audit could not find out. It ends the run.
@@ -234,16 +222,6 @@ impl Payer {
             };
             (first + account, if index == 0 { -others } else { 1 })
         })
-    }
-}
-
-impl From<&Decision> for PaymentResult {
-    fn from(decision: &Decision) -> Self {
-        if decision.is_commit() {
-            Self::Committed
-        } else {
-            Self::Refused
-        }
     }
 }
 

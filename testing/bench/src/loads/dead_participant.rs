@@ -6,11 +6,13 @@
 
 use std::time::Duration;
 
+use bank_transfer::BoxError;
 use hdrhistogram::Histogram;
 use tokio::time::{Instant, sleep_until};
 
 use super::row::{Figure, label, quantile_ms};
-use crate::cluster::testbed::{ACCOUNTS, Problem, Testbed, TestbedError, with_testbed};
+use crate::bank::tables::ACCOUNTS;
+use crate::cluster::testbed::{Testbed, with_testbed};
 use crate::cluster::world::Role;
 use crate::load::{AccountRange, Calls, Payer};
 use crate::{ClusterSettings, Pace, PaymentMode, Size};
@@ -31,8 +33,8 @@ pub(super) async fn measure(
     modes: &[PaymentMode],
     timeout: Duration,
     duration: Duration,
-) -> Result<Vec<Figure>, TestbedError> {
-    with_testbed(settings, SIZE, false, async |testbed| {
+) -> Result<Vec<Figure>, BoxError> {
+    with_testbed(settings, SIZE, async |testbed| {
         testbed.payer.timeout = timeout;
         let mut figures = Vec::new();
         for &mode in modes {
@@ -76,7 +78,7 @@ async fn run(
     rate: f64,
     duration: Duration,
     kills: bool,
-) -> Result<(Calls, Calls, Histogram<u64>), Problem> {
+) -> Result<(Calls, Calls, Histogram<u64>), BoxError> {
     let [naming, bystander] = [0, 1].map(|half: u32| Payer {
         banks: testbed.payer.banks[half as usize..][..2].to_vec(),
         accounts: AccountRange {
@@ -88,19 +90,19 @@ async fn run(
     });
     let from = Instant::now() + LEAD_TIME;
     let until = from + duration;
-    let pay = async |payer| Ok::<_, Problem>(Pace::PerSecond(rate).pay(payer, mode, until).await?);
+    let pay = async |payer| Ok::<_, BoxError>(Pace::PerSecond(rate).pay(payer, mode, until).await?);
     let cluster = &mut testbed.world.cluster;
     let outage = async {
         if kills {
             sleep_until(from).await;
-            cluster.kill(VICTIM)?;
+            cluster.kill_together(&[VICTIM])?;
         }
         Ok(())
     };
     let (named, beside, ()) = tokio::try_join!(pay(&naming), pay(&bystander), outage)?;
     if kills {
         cluster.start(VICTIM)?;
-        testbed.observer.wait_until_serving(VICTIM).await?;
+        testbed.wait_until_serving(VICTIM).await?;
     }
     testbed.audit.count(&naming, &named);
     testbed.audit.count(&bystander, &beside);

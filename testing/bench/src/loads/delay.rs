@@ -6,10 +6,11 @@
 
 use std::time::Duration;
 
+use bank_transfer::BoxError;
 use tokio::time::{Instant, sleep};
 
 use super::row::{Figure, label};
-use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
+use crate::cluster::testbed::{Testbed, with_testbed};
 use crate::figures::median;
 use crate::load::{Call, Calls};
 use crate::wire::EchoRequest;
@@ -34,8 +35,8 @@ pub(super) async fn measure(
     settings: &ClusterSettings,
     modes: &[PaymentMode],
     turns: usize,
-) -> Result<Vec<Figure>, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+) -> Result<Vec<Figure>, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         let without_key = modes.iter().map(|&mode| (mode, false));
         let mut figures = Vec::new();
         for (mode, has_key) in [(PaymentMode::Unanimo, true)].into_iter().chain(without_key) {
@@ -78,14 +79,14 @@ pub(super) async fn measure(
 }
 
 /// Times single payments and empty calls with this delay.
-async fn time(testbed: &mut Testbed<'_>, mode: PaymentMode, delay: Duration) -> Result<Times, Problem> {
+async fn time(testbed: &mut Testbed<'_>, mode: PaymentMode, delay: Duration) -> Result<Times, BoxError> {
     testbed.world.links.set_delay(delay);
     let mut probe = ProbeClient::new(testbed.payer.banks[0].1.clone());
     let (mut calls, mut echoes) = (Calls::default(), Vec::new());
     for _ in 0..SAMPLES {
         sleep(PAUSE).await;
         let sent = Instant::now();
-        probe.echo(EchoRequest {}).await.map_err(Problem::Echo)?;
+        probe.echo(EchoRequest {}).await?;
         let began = Instant::now();
         echoes.push(began - sent);
         let paid = testbed.payer.pay(mode).await?;

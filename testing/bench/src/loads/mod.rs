@@ -6,6 +6,7 @@
 
 mod dead_participant;
 mod delay;
+mod forced_writes;
 mod overload;
 mod row;
 mod throughput;
@@ -16,7 +17,6 @@ use std::time::Duration;
 use clap::ValueEnum;
 use unanimo_postgres::BoxError;
 
-use crate::experiments::promise_writes::count_promise_writes;
 use crate::program_comparison::{Comparison, MIN_PAIRS};
 use crate::single_point::SinglePoint;
 use crate::{BankKind, ClusterSettings, PaymentMode, Size, Storage, Turns};
@@ -58,6 +58,8 @@ pub struct LoadPlan {
     pub quick: bool,
     /// Number of turns, instead of the default.
     pub turns: Option<usize>,
+    /// Time for each variant in each turn, instead of the default.
+    pub turn_length: Option<Duration>,
     /// The timeout of payments in the loads with an open loop.
     pub timeout: Duration,
     /// The other build's executable, for [`Load::NoConflicts`].
@@ -172,7 +174,7 @@ impl LoadPlan {
             }
             Load::Interactive => vec![throughput::interactive(settings, turns).await?],
             Load::ForcedWrites => {
-                let writes = count_promise_writes(settings).await?;
+                let writes = forced_writes::count_promise_writes(settings).await?;
                 vec![Figure::once(
                     "forced writes of the database for each promise",
                     writes,
@@ -180,7 +182,7 @@ impl LoadPlan {
             }
             Load::NoConflicts => vec![self.compare_builds(settings).await?],
         };
-        let row = |figure| Row::new(load, storage, kind, figure);
+        let row = |figure| Row::new(load.name(), storage, kind, figure);
         Ok(figures.into_iter().map(row).collect())
     }
 
@@ -199,7 +201,7 @@ impl LoadPlan {
                 in_flight: throughput::IN_FLIGHT,
                 size: Size::USUAL,
                 hot: false,
-                duration: turns.duration * 2,
+                duration: (turns.duration * 2).max(Duration::from_secs(1)),
             },
             pairs: pairs.map_or(Ok(MIN_PAIRS), u16::try_from)?,
         };
@@ -217,7 +219,7 @@ impl LoadPlan {
         let (count, seconds) = if self.quick { (3, 1) } else { (9, 2) };
         Turns {
             count: self.turns.unwrap_or(count),
-            duration: Duration::from_secs(seconds),
+            duration: self.turn_length.unwrap_or(Duration::from_secs(seconds)),
         }
     }
 }

@@ -11,10 +11,11 @@
 
 use std::time::Duration;
 
+use bank_transfer::BoxError;
 use tokio::time::{Instant, sleep_until};
 
 use super::row::{Figure, label, quantile_ms};
-use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
+use crate::cluster::testbed::{Testbed, with_testbed};
 use crate::load::{DirectCalls, Payer};
 use crate::{ClusterSettings, Pace, PaymentMode, Size};
 
@@ -29,8 +30,8 @@ pub(super) async fn measure(
     modes: &[PaymentMode],
     timeout: Duration,
     duration: Duration,
-) -> Result<Vec<Figure>, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+) -> Result<Vec<Figure>, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         testbed.payer.timeout = timeout;
         // The first commits come only after a bank's work. Counting that time would understate the capacity.
         testbed.warm_up += Duration::from_millis(settings.adapter.work_ms.map_or(0, u64::from)) * 4;
@@ -56,8 +57,8 @@ async fn offer(
     capacity: f64,
     factor: f64,
     duration: Duration,
-) -> Result<[Figure; 2], Problem> {
-    let leader = testbed.observer.wait_until_idle().await?.node;
+) -> Result<[Figure; 2], BoxError> {
+    let leader = testbed.wait_until_idle().await?.node;
     let payer = &testbed.payer;
     let prober = Payer {
         direct: Some(DirectCalls::grpc(testbed.world.cluster.address(leader), false)?),

@@ -6,7 +6,6 @@ use std::fmt;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::Load;
 use crate::{BankKind, PaymentMode, Ratio, Storage};
 
 /// One figure of one load.
@@ -30,9 +29,9 @@ pub(super) struct Figure {
 }
 
 impl Row {
-    pub(super) fn new(load: Load, storage: Storage, kind: BankKind, figure: Figure) -> Self {
+    pub(super) fn new(load: &'static str, storage: Storage, kind: BankKind, figure: Figure) -> Self {
         Self {
-            load: load.name(),
+            load,
             bank: storage.name(),
             kind: (storage != Storage::Journal).then(|| kind.name()),
             figure,

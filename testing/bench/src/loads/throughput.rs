@@ -1,9 +1,9 @@
 //! The loads with a closed loop, which compare the throughput of several variants turn by turn.
 
-use std::time::Duration;
+use bank_transfer::BoxError;
 
 use super::row::{Figure, label};
-use crate::cluster::testbed::{Problem, Testbed, TestbedError, with_testbed};
+use crate::cluster::testbed::{Testbed, with_testbed};
 use crate::figures::Slice;
 use crate::{BankKind, ClusterSettings, Figures, Pace, PaymentMode, Ratio, Size, Turns};
 
@@ -11,8 +11,6 @@ use crate::{BankKind, ClusterSettings, Figures, Pace, PaymentMode, Ratio, Size, 
 pub(super) const IN_FLIGHT: usize = 64;
 /// Clients of ten hot rows.
 const HOT_IN_FLIGHT: usize = 32;
-/// Length of the unmeasured slice of each variant.
-const WARM_UP: Duration = Duration::from_millis(250);
 
 /// A payment mode with a number of clients, and its slice of each turn.
 struct Variant {
@@ -26,8 +24,8 @@ pub(super) async fn contention(
     settings: &ClusterSettings,
     modes: &[PaymentMode],
     turns: Turns,
-) -> Result<Vec<Figure>, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+) -> Result<Vec<Figure>, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         use PaymentMode::{Interactive, Ordered, Unanimo};
         let mut figures = Vec::new();
         testbed.may_starve = true;
@@ -54,8 +52,8 @@ pub(super) async fn contention(
 
 /// One-shot transactions against plain changes: the throughput of many clients, and the latency of one. An
 /// escrow is made for hot rows, so it is also measured on ten.
-pub(super) async fn one_shot(settings: &ClusterSettings, turns: Turns) -> Result<Vec<Figure>, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+pub(super) async fn one_shot(settings: &ClusterSettings, turns: Turns) -> Result<Vec<Figure>, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         let variants = |clients| [PaymentMode::Baseline, PaymentMode::Unanimo].map(|mode| (mode, clients));
         let [plain, one_shot] = alternate(testbed, variants(IN_FLIGHT), turns).await?;
         let throughput = one_shot.throughput_over(&plain, "10,000 rows", "plain changes");
@@ -72,7 +70,7 @@ pub(super) async fn one_shot(settings: &ClusterSettings, turns: Turns) -> Result
     .await
 }
 
-async fn ten_rows_over_plain(testbed: &mut Testbed<'_>, turns: Turns) -> Result<Figure, Problem> {
+async fn ten_rows_over_plain(testbed: &mut Testbed<'_>, turns: Turns) -> Result<Figure, BoxError> {
     testbed.payer.accounts.count = 10;
     let variants = [PaymentMode::Baseline, PaymentMode::Unanimo].map(|mode| (mode, HOT_IN_FLIGHT));
     let [plain, one_shot] = alternate(testbed, variants, turns).await?;
@@ -80,8 +78,8 @@ async fn ten_rows_over_plain(testbed: &mut Testbed<'_>, turns: Turns) -> Result<
 }
 
 /// Interactive transactions against plain changes.
-pub(super) async fn interactive(settings: &ClusterSettings, turns: Turns) -> Result<Figure, TestbedError> {
-    with_testbed(settings, Size::USUAL, false, async |testbed| {
+pub(super) async fn interactive(settings: &ClusterSettings, turns: Turns) -> Result<Figure, BoxError> {
+    with_testbed(settings, Size::USUAL, async |testbed| {
         // Transactions can deadlock on the connections of two banks.
         testbed.may_starve = true;
         let variants = [PaymentMode::Baseline, PaymentMode::Interactive].map(|mode| (mode, 256));
@@ -96,10 +94,13 @@ async fn alternate<const N: usize>(
     testbed: &mut Testbed<'_>,
     variants: [(PaymentMode, usize); N],
     turns: Turns,
-) -> Result<[Variant; N], Problem> {
+) -> Result<[Variant; N], BoxError> {
+    testbed.warm_up = testbed.warm_up.min(turns.duration);
     // The first turn would otherwise pay for opening connections and preparing statements.
     for (mode, clients) in variants {
-        testbed.slice(mode, Pace::InFlight(clients), WARM_UP).await?;
+        testbed
+            .slice(mode, Pace::InFlight(clients), testbed.warm_up)
+            .await?;
     }
     let mut variants = variants.map(|(mode, clients)| Variant {
         mode,

@@ -1,14 +1,16 @@
-//! The gRPC service of a bank on files, with its plain calls.
+//! A bank on files, with its plain calls.
 
+use bytes::Bytes;
 use reference_bank::bank::Bank;
 use reference_bank::holds::Refusal;
-use reference_bank::{BankError, Cents, MAX_PAGE, Operation};
+use reference_bank::{BankError, Operation};
 use tonic::{Request, Response, Status};
 use unanimo_core::TransactionId;
-use unanimo_participant::Enlistment;
+use unanimo_participant::{Durable, Enlistment, Preparation, ResourceError, ResourceManager};
 
+use super::operations::{read_change, read_plain_change, to_operation};
 use super::plain_sql::failed;
-use super::{to_account, to_operation};
+use super::work::Work;
 use crate::wire::{self, bank_server};
 
 /// Applies an operation without a transaction, and returns when it is on disk. Idempotent by id.
@@ -29,20 +31,6 @@ async fn apply_plainly(
 
 #[tonic::async_trait]
 impl bank_server::Bank for Bank {
-    async fn open_accounts(
-        &self,
-        request: Request<wire::OpenAccountsRequest>,
-    ) -> Result<Response<wire::OpenAccountsReply>, Status> {
-        let wire::OpenAccountsRequest { accounts, balance } = request.into_inner();
-        let balance =
-            Cents::new(balance).ok_or_else(|| Status::invalid_argument("the balance is too large"))?;
-        let accounts = (0..accounts).map(|number| Ok((to_account(number)?, balance)));
-        for page in accounts.collect::<Result<Vec<_>, Status>>()?.chunks(MAX_PAGE) {
-            self.load(page).await.map_err(failed)?;
-        }
-        Ok(Response::new(wire::OpenAccountsReply {}))
-    }
-
     async fn change_plainly(
         &self,
         request: Request<wire::ChangePlainlyRequest>,
@@ -62,43 +50,49 @@ impl bank_server::Bank for Bank {
         enlistment.join(to_operation(account, amount)?.encode()).await?;
         Ok(Response::new(wire::ChangeWithinReply {}))
     }
-
-    async fn get_totals(
-        &self,
-        _: Request<wire::GetTotalsRequest>,
-    ) -> Result<Response<wire::GetTotalsReply>, Status> {
-        let bank = self.clone();
-        // Runs on a blocking thread, because reading millions of changes would stall a worker for longer than
-        // the keepalive timeout.
-        let summing = tokio::task::spawn_blocking(move || bank.totals());
-        let totals = summing.await.map_err(failed)?.map_err(failed)?;
-        Ok(Response::new(wire::GetTotalsReply {
-            balance: totals.balance.try_into().map_err(failed)?,
-            changes: totals.ledger_entries,
-        }))
-    }
 }
 
-/// The id and the operation of a call without a transaction.
-pub(super) fn read_plain_change(
-    request: &wire::ChangePlainlyRequest,
-) -> Result<(TransactionId, Operation), Status> {
-    let id = <[u8; 16]>::try_from(request.id.as_ref())
-        .ok()
-        .and_then(|id| TransactionId::from_u128(u128::from_be_bytes(id)).ok())
-        .ok_or_else(|| Status::invalid_argument("field id: expected the 16 bytes of a UUIDv7"))?;
-    Ok((id, to_operation(request.account, request.amount)?))
+/// A bank on files that takes changes in JSON beside its own operations, and does its [`Work`] for each.
+pub(super) struct JsonBank(pub(super) Bank, pub(super) Work);
+
+impl ResourceManager for JsonBank {
+    async fn prepare(&self, id: TransactionId, operation: Bytes) -> Result<Preparation, ResourceError> {
+        let operation = read_change(&operation).map_or(operation, |change| change.encode());
+        self.1.perform().await;
+        self.0.prepare(id, operation).await
+    }
+
+    async fn commit(&self, id: TransactionId, redo: Bytes) -> Result<Durable, ResourceError> {
+        self.0.commit(id, redo).await
+    }
+
+    async fn sync(&self) -> Result<(), ResourceError> {
+        self.0.sync().await
+    }
+
+    async fn abort(&self, id: TransactionId, redo: Option<Bytes>) -> Result<(), ResourceError> {
+        self.0.abort(id, redo).await
+    }
+
+    async fn restore(&self, id: TransactionId, redo: Bytes) -> Result<(), ResourceError> {
+        self.0.restore(id, redo).await
+    }
+
+    fn waits_for_locks(&self) -> bool {
+        false
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use reference_bank::Cents;
     use unanimo_core::Timestamp;
     use unanimo_table::{Checkpointer, MemoryTable};
 
     use super::*;
-    use crate::bank::BANK;
+    use crate::bank::operations::{BANK, to_account};
 
     fn id(number: u128) -> TransactionId {
         TransactionId::new(Timestamp::from_unix_ms(1), number)

@@ -3,21 +3,24 @@
 
 use std::time::Duration;
 
+use bank_transfer::banks::database::{Database, connect_to_postgres};
 use reference_bank::Operation;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use unanimo_core::{RequestHash, Timestamp, TransactionId};
-use unanimo_mariadb::mysql_async::Conn;
-use unanimo_mariadb::mysql_async::prelude::Queryable as _;
+use unanimo_harness::DatabaseProduct;
+use unanimo_mariadb::MariaDb;
 use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ParticipantOptions, Preparation, ResourceManager};
 use unanimo_postgres::BoxError;
-use unanimo_postgres::tokio_postgres::{Client, NoTls, connect};
+use unanimo_postgres::tokio_postgres::Client;
 
-use crate::ClusterSettings;
-use crate::bank::{MariaDbBank, PostgresBank, to_operation};
-use crate::cluster::world::{CLUSTER, new_folder};
-use crate::databases::{AdapterSettings, DatabaseServer};
+use crate::bank::on_mariadb::AccountReservation;
+use crate::bank::on_postgres::PostgresBank;
+use crate::bank::tables::start_databases;
+use crate::bank::to_operation;
+use crate::cluster::world::new_folder;
+use crate::{AdapterSettings, CLUSTER, ClusterSettings};
 
 /// The number of promises to make: high enough that the server's background writes, a few each second, add at
 /// most 1%.
@@ -28,22 +31,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const UNUSED_ADDRESS: &str = "127.0.0.1:9";
 
 /// Forced writes of the server for each promise.
-pub(crate) async fn count_promise_writes(settings: &ClusterSettings) -> Result<f64, BoxError> {
+pub(super) async fn count_promise_writes(settings: &ClusterSettings) -> Result<f64, BoxError> {
     let folder = new_folder(&settings.folder)?;
-    let servers = settings.storage.start_servers(folder.path(), 1).await?;
-    let writes = match servers.first() {
-        Some(DatabaseServer::Postgres(server)) => count_on_postgres(&server.url("postgres")).await?,
-        Some(DatabaseServer::MariaDb(server)) => count_on_mariadb(&server.url("main")).await?,
-        None => return Err("these banks have no database server".into()),
-    };
-    Ok(writes as f64 / f64::from(PROMISES))
-}
-
-async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
-    let (client, connection) = connect(url, NoTls).await?;
-    // The task's result is ignored, because connection errors also reach the client. The task ends when the
-    // client is dropped.
-    tokio::spawn(connection);
+    let databases = start_databases(settings.storage, None, folder.path(), 1, PROMISES).await?;
+    let database = databases.first().ok_or("these banks have no database server")?;
     let mut options = ParticipantOptions::without_folder(
         CLUSTER.parse()?,
         "bank".parse()?,
@@ -51,14 +42,21 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
         [UNUSED_ADDRESS],
     );
     options.in_flight = PROMISES as usize;
-    // Creates the tables first, so that their forced writes are not counted.
-    let bank = PostgresBank::connect(url, &options, AdapterSettings::default()).await?;
-    bank.open_accounts(PROMISES, 1).await?;
-    drop(bank);
+    let writes = match database.server.product {
+        DatabaseProduct::Postgres => count_on_postgres(&database.server.url, &options).await? as f64,
+        // The options name a data folder, but no participant is started there.
+        _ => count_on_mariadb(database, &options.with_folder("data")).await? as f64,
+    };
+    Ok(writes / f64::from(PROMISES))
+}
+
+async fn count_on_postgres(url: &str, options: &ParticipantOptions) -> Result<i64, BoxError> {
+    let client = connect_to_postgres(url).await?;
+    let connect = || PostgresBank::connect(url, options, AdapterSettings::default());
+    // Creates the library's tables first, so that their forced writes are not counted.
+    drop(connect().await?);
     let before = forced_writes(&client).await?;
-    let bank = PostgresBank::connect(url, &options, AdapterSettings::default())
-        .await?
-        .postgres;
+    let bank = connect().await?.postgres;
     let journal = bank
         .shared_journal()
         .ok_or("the bank has no journal in its database")?;
@@ -76,24 +74,10 @@ async fn count_on_postgres(url: &str) -> Result<i64, BoxError> {
     Ok(forced_writes(&client).await? - before)
 }
 
-async fn count_on_mariadb(url: &str) -> Result<i64, BoxError> {
-    // The options name a data folder, but no participant is started there.
-    let options = ParticipantOptions::new(
-        CLUSTER.parse()?,
-        "bank".parse()?,
-        UNUSED_ADDRESS,
-        [UNUSED_ADDRESS],
-        "data",
-    );
-    let (bank, reservations) =
-        MariaDbBank::with_reservations(url, &options, AdapterSettings::default()).await?;
-    bank.open_accounts(PROMISES, 1).await?;
-    let mut sql = Conn::from_url(url).await?;
-    let mut forced_writes = async || {
-        let query = "show global status like 'Innodb_data_fsyncs'";
-        let row: Option<(String, i64)> = sql.query_first(query).await?;
-        Ok::<_, BoxError>(row.ok_or("the server does not count its forced writes")?.1)
-    };
+async fn count_on_mariadb(database: &Database, options: &ParticipantOptions) -> Result<u64, BoxError> {
+    let server = MariaDb::connect(&database.server.url, options).await?;
+    let reservations = server.reservation(AccountReservation::default());
+    let forced_writes = || database.number("show global status like 'Innodb_data_fsyncs'");
     let before = forced_writes().await?;
     for (transaction, change) in changes()? {
         prepare(&reservations, transaction, change).await?;

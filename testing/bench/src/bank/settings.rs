@@ -1,10 +1,6 @@
-//! The banks' database servers.
-
-use std::path::{Path, PathBuf};
+//! The kinds of banks, and their settings.
 
 use clap::{Args, ValueEnum};
-pub(crate) use unanimo_harness::ServerError as DatabaseError;
-use unanimo_harness::{Flavor, MariaDbServer, PostgresServer};
 
 /// Where the banks keep their accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -59,22 +55,6 @@ pub struct AdapterSettings {
     pub finishing_connections: Option<u16>,
 }
 
-/// The connection string of a bank's server.
-#[derive(Clone, Debug)]
-#[allow(missing_docs, reason = "each variant names its database product")]
-pub enum DatabaseUrl {
-    Postgres(String),
-    MariaDb(String),
-}
-
-/// The database server of a bank. It runs with its default durability settings, so its commits are forced
-/// writes.
-#[derive(Debug)]
-pub(crate) enum DatabaseServer {
-    Postgres(PostgresServer),
-    MariaDb(MariaDbServer),
-}
-
 impl Storage {
     /// The name on the command line.
     pub(crate) fn name(self) -> &'static str {
@@ -84,48 +64,6 @@ impl Storage {
             Self::MariaDb => "mariadb",
             Self::MySql => "mysql",
         }
-    }
-
-    /// Starts the server of each bank, with its data inside `parent`. Empty if the banks need no server.
-    pub(crate) async fn start_servers(
-        self,
-        parent: &Path,
-        banks: u16,
-    ) -> Result<Vec<DatabaseServer>, DatabaseError> {
-        let mut servers = Vec::new();
-        for bank in 0..banks {
-            let folder = parent.join(format!("{}-{bank:02}", self.name()));
-            let started = tokio::task::spawn_blocking(move || self.start_server(folder));
-            match started.await {
-                Ok(server) => servers.extend(server?),
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
-            }
-        }
-        Ok(servers)
-    }
-
-    fn start_server(self, folder: PathBuf) -> Result<Option<DatabaseServer>, DatabaseError> {
-        Ok(match self {
-            Self::Journal => None,
-            Self::Postgres => {
-                let settings = [
-                    ("max_prepared_transactions", "1024"),
-                    // Enough for large pools: plain transactions use a pool of their own.
-                    ("max_connections", "300"),
-                ];
-                let server = PostgresServer::start(&folder, &settings)?;
-                Some(DatabaseServer::Postgres(server))
-            }
-            Self::MariaDb | Self::MySql => {
-                // The servers' defaults. `MariaDbServer` would set a smaller size, for tests.
-                let (flavor, log) = match self {
-                    Self::MySql => (Flavor::MySql, "100M"),
-                    _ => (Flavor::MariaDb, "96M"),
-                };
-                let server = MariaDbServer::start_as(flavor, &folder, &[("innodb-log-file-size", log)])?;
-                Some(DatabaseServer::MariaDb(server))
-            }
-        })
     }
 }
 
@@ -170,33 +108,6 @@ impl AdapterSettings {
         if let Some(size) = self.finishing_connections {
             *finishing_connections = size.into();
         }
-    }
-}
-
-impl DatabaseServer {
-    /// The id of the server's main process; `None` if the server is not running.
-    pub(crate) fn process(&self) -> Option<u32> {
-        match self {
-            Self::Postgres(server) => server.process(),
-            Self::MariaDb(server) => server.process(),
-        }
-    }
-
-    /// The server's address, as `host:port`.
-    pub(crate) fn address(&self) -> String {
-        match self {
-            Self::Postgres(server) => server.address(),
-            Self::MariaDb(server) => server.address(),
-        }
-    }
-
-    /// The command-line arguments that connect a bank to this server, which the bank reaches at `address`.
-    pub(crate) fn arguments(&self, address: &str) -> [String; 2] {
-        let (flag, url) = match self {
-            Self::Postgres(server) => ("--postgres", server.url("postgres")),
-            Self::MariaDb(server) => ("--mariadb", server.url("main")),
-        };
-        [flag.to_owned(), url.replace(&self.address(), address)]
     }
 }
 
