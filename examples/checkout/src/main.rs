@@ -4,9 +4,10 @@ use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use checkout::demo::{Deployment, Plan, Process, run};
+use checkout::demo::{Deployment, PROCESSES, Plan, Process, run};
 use checkout::{order_service, outside, payment_service, stock_service};
-use clap::{Parser, Subcommand, ValueEnum as _};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Parser, Subcommand};
 use unanimo::BoxError;
 use unanimo_harness::{run_coordinator, run_example};
 
@@ -25,7 +26,7 @@ struct Arguments {
     #[arg(long, default_value_t = 260)]
     customers: usize,
     /// The processes to kill, at even intervals during the run. All of them by default.
-    #[arg(long, value_enum, value_delimiter = ',', value_name = "PROCESS")]
+    #[arg(long, value_parser = process(), value_delimiter = ',', value_name = "PROCESS")]
     kill: Vec<Process>,
     /// Print the summary as a JSON object.
     #[arg(long)]
@@ -60,6 +61,11 @@ enum Role {
     MailService(outside::ExternalServiceSettings),
 }
 
+fn process() -> impl TypedValueParser<Value = Process> {
+    let find = |name: String| PROCESSES.into_iter().find(|process| *process == name);
+    PossibleValuesParser::new(PROCESSES).try_map(move |name| find(name).ok_or("no such process"))
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     let mut arguments = Arguments::parse();
@@ -92,7 +98,7 @@ async fn demonstrate(folder: &Path, arguments: Arguments) -> Result<bool, BoxErr
         role: _,
     } = arguments;
     if kill.is_empty() {
-        kill = Process::value_variants().to_vec();
+        kill = PROCESSES.to_vec();
     }
     let mut deployment = Deployment::start(&std::env::current_exe()?, folder).await?;
     if open {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use orders::checkout::{CustomerOrder, purchase};
-use orders::demo::{Answer, Answers, Books, Process, Shop, audit, open};
+use orders::demo::{Answer, Answers, Books, ORDER_SERVICE, STOCK_SERVICE, Shop, audit, open};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, query_scalar, raw_sql};
 use tempfile::TempDir;
@@ -92,7 +92,7 @@ async fn a_sold_out_item_leaves_no_order() {
 async fn an_order_that_times_out_is_placed_by_a_later_call() {
     let (_folder, mut shop, client) = open_shop().await;
     let order = lamp_order(1, 1);
-    shop.kill(Process::StockService).unwrap();
+    shop.cluster.kill(STOCK_SERVICE).unwrap();
     let first = purchase(&client, &order)
         .timeout(Duration::from_secs(1))
         .run()
@@ -102,7 +102,7 @@ async fn an_order_that_times_out_is_placed_by_a_later_call() {
         Ok(Outcome::Failed(_)) | Err(SubmitError::KeyUnknown { .. })
     );
     assert!(is_open, "{first:?}");
-    shop.restart(Process::StockService).unwrap();
+    shop.cluster.restart(STOCK_SERVICE).unwrap();
     assert_eq!(place(&client, &order).await, "committed");
     assert_eq!(
         shop.books().await.unwrap().deliveries[&1],
@@ -115,20 +115,20 @@ async fn a_migration_outlasts_a_promise_of_the_previous_process() {
     let (_folder, mut shop, client) = open_shop().await;
     // Waits for the tables.
     shop.books().await.unwrap();
-    let mut sql = PgConnection::connect(&shop.orders_url()).await.unwrap();
+    let mut sql = PgConnection::connect(&shop.orders_url).await.unwrap();
     let undo = "drop index orders_of_a_customer; delete from migrations where name like '2%'";
     raw_sql(undo).execute(&mut sql).await.unwrap();
     // Without the stock service's vote the order stays prepared.
-    shop.kill(Process::StockService).unwrap();
+    shop.cluster.kill(STOCK_SERVICE).unwrap();
     let order = lamp_order(1, 1);
     let deploy = async {
         let is_prepared = async || {
             let find = query_scalar::<_, String>("select gid from pg_prepared_xacts");
             find.fetch_one(&mut sql).await.map_err(|error| error.to_string())
         };
-        shop.wait_until(is_prepared).await.unwrap();
-        shop.restart(Process::OrderService).unwrap();
-        shop.restart(Process::StockService).unwrap();
+        shop.cluster.wait_until(is_prepared).await.unwrap();
+        shop.cluster.restart(ORDER_SERVICE).unwrap();
+        shop.cluster.restart(STOCK_SERVICE).unwrap();
     };
     let (placed, ()) = tokio::join!(place(&client, &order), deploy);
     assert_eq!(placed, "committed");

@@ -1,13 +1,12 @@
 //! Three coordinators and the three services, each a process with a data folder of its own.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
 use nix::sys::signal::Signal;
 use unanimo_harness::{
-    Cluster, ClusterError, ClusterOptions, PATIENCE, ProcessError, Program, StartOptions,
+    Cluster, ClusterError, ClusterOptions, Process, ProcessError, Program, StartOptions,
     participant_arguments,
 };
 
@@ -17,25 +16,11 @@ use crate::crash::CRASH_AT;
 /// The name of the cluster.
 pub const CLUSTER: &str = "booking";
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Process {
-    Coordinator(u64),
-    Service(ServiceKind),
-}
-
-impl fmt::Display for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Coordinator(node) => write!(f, "coordinator-{node}"),
-            Self::Service(service_kind) => write!(f, "{service_kind}"),
-        }
-    }
-}
-
 /// The processes of a run. Dropping it kills them and waits for their exit.
 pub struct Deployment {
-    cluster: Cluster<Process>,
-    services: BTreeMap<ServiceKind, String>,
+    pub(super) cluster: Cluster<Process<ServiceKind>>,
+    /// The address of each service.
+    pub(super) services: BTreeMap<ServiceKind, String>,
 }
 
 impl Deployment {
@@ -64,16 +49,6 @@ impl Deployment {
         Ok(Self { cluster, services })
     }
 
-    /// The addresses of the coordinator nodes.
-    pub fn coordinators(&self) -> Vec<String> {
-        self.cluster.coordinators()
-    }
-
-    /// The addresses of the services.
-    pub fn services(&self) -> &BTreeMap<ServiceKind, String> {
-        &self.services
-    }
-
     /// Kills a service and restarts it. If `crash_at` is set, the new process kills itself at that crash
     /// point.
     pub fn restart(&mut self, service_kind: ServiceKind, crash_at: Option<&str>) -> Result<(), ProcessError> {
@@ -91,15 +66,6 @@ impl Deployment {
     pub fn was_killed(&mut self, service_kind: ServiceKind) -> bool {
         let status = self.cluster.exit_status(Process::Service(service_kind));
         matches!(status, Ok(Some(status)) if status.signal() == Some(Signal::SIGKILL as i32))
-    }
-
-    /// Polls until `poll` succeeds. An error from `poll` names the unmet condition. Fails if a process exits
-    /// meanwhile.
-    pub async fn wait_until(
-        &mut self,
-        poll: impl AsyncFnMut() -> Result<(), String>,
-    ) -> Result<(), ProcessError> {
-        self.cluster.wait_until_ready(PATIENCE, poll).await
     }
 }
 

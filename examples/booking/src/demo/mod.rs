@@ -8,4 +8,4 @@ mod run;
 pub use audit::{Ledgers, Violation, audit};
 pub use deployment::{CLUSTER, Deployment};
 pub use report::Report;
-pub use run::{RunClient, RunError, orders, run};
+pub use run::{RunClient, orders, run};

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use thiserror::Error;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::Channel;
-use unanimo::{Cluster, ClusterError};
-use unanimo_core::IdError;
-use unanimo_harness::ProcessError;
-use unanimo_transport::{BadAddress, Connector as _, TcpConnector};
+use unanimo::{BoxError, Cluster};
+use unanimo_transport::{Connector as _, TcpConnector};
 
 use crate::ServiceKind;
 use crate::demo::audit::{Ledgers, audit};
@@ -27,31 +24,6 @@ const VOTING_TIMEOUT: Duration = Duration::from_secs(50);
 /// Timeout of one call for a status or a page of a ledger.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A run failed before its audit.
-#[derive(Debug, Error)]
-pub enum RunError {
-    /// A process failed, or was not ready before the timeout.
-    #[error(transparent)]
-    Process(#[from] ProcessError),
-    /// A ledger has an invalid transaction id.
-    #[error(transparent)]
-    Id(#[from] IdError),
-    /// The client cannot be created.
-    #[error(transparent)]
-    Client(#[from] ClusterError),
-    /// An address is invalid.
-    #[error(transparent)]
-    Address(#[from] BadAddress),
-    /// A query of a service's ledger failed.
-    #[error("cannot read the ledger of {service_kind}: {source}")]
-    LedgerUnreadable {
-        /// The service whose call failed.
-        service_kind: ServiceKind,
-        /// The status of the call.
-        source: Status,
-    },
-}
-
 /// A client of the processes in a run.
 #[derive(Clone)]
 pub struct RunClient {
@@ -61,29 +33,29 @@ pub struct RunClient {
 
 impl RunClient {
     /// Connects lazily to the processes.
-    pub fn new(deployment: &Deployment) -> Result<Self, RunError> {
-        let cluster = Cluster::new(CLUSTER, deployment.coordinators())?;
+    pub fn new(deployment: &Deployment) -> Result<Self, BoxError> {
+        let cluster = Cluster::new(CLUSTER, deployment.cluster.coordinators())?;
         // Long, so that a stalled disk or a service's restart does not time out a vote.
         let client = cluster.client_with(|options| options.voting_timeout = Some(VOTING_TIMEOUT))?;
         let mut ledgers = BTreeMap::new();
-        for (&service_kind, address) in deployment.services() {
+        for (&service_kind, address) in &deployment.services {
             let channel = TcpConnector::default().channel(address)?;
             ledgers.insert(service_kind, LedgerClient::new(channel));
         }
         Ok(Self {
-            client: BookingClient::new(client, deployment.services())?,
+            client: BookingClient::new(client, &deployment.services)?,
             ledgers,
         })
     }
 
     /// Waits until every service responds and is registered.
-    pub async fn until_ready(&self, deployment: &mut Deployment) -> Result<(), RunError> {
+    pub async fn until_ready(&self, deployment: &mut Deployment) -> Result<(), BoxError> {
         let ready = |status: &GetStatusReply| status.registered;
         self.until("a service is not registered", deployment, ready).await
     }
 
     /// Waits until no service has holds.
-    pub async fn until_quiescent(&self, deployment: &mut Deployment) -> Result<(), RunError> {
+    pub async fn until_quiescent(&self, deployment: &mut Deployment) -> Result<(), BoxError> {
         let quiescent = |status: &GetStatusReply| status.registered && status.holding + status.in_flight == 0;
         self.until("a service still has holds", deployment, quiescent)
             .await
@@ -94,7 +66,7 @@ impl RunClient {
         what: &str,
         deployment: &mut Deployment,
         holds: impl Fn(&GetStatusReply) -> bool,
-    ) -> Result<(), RunError> {
+    ) -> Result<(), BoxError> {
         let poll = async || {
             let mut statuses = Vec::new();
             for service_kind in ServiceKind::ALL {
@@ -105,7 +77,7 @@ impl RunClient {
                 false => Err(format!("{what} ({statuses:?})")),
             }
         };
-        Ok(deployment.wait_until(poll).await?)
+        deployment.cluster.wait_until(poll).await
     }
 
     /// The status of a service.
@@ -130,10 +102,10 @@ impl RunClient {
     }
 
     /// Committed claims of all services.
-    pub async fn ledgers(&self) -> Result<Ledgers, RunError> {
+    pub async fn ledgers(&self) -> Result<Ledgers, BoxError> {
         let mut ledgers = Ledgers::new();
         for service_kind in ServiceKind::ALL {
-            let unreadable = |source| RunError::LedgerUnreadable { service_kind, source };
+            let unreadable = |status| format!("cannot read the ledger of {service_kind}: {status}");
             let ledger = ledgers.entry(service_kind).or_default();
             let mut after = String::new();
             loop {
@@ -174,7 +146,7 @@ pub async fn run(
     deployment: &mut Deployment,
     journeys: usize,
     concurrency: usize,
-) -> Result<Report, RunError> {
+) -> Result<Report, BoxError> {
     let travel = RunClient::new(deployment)?;
     travel.until_ready(deployment).await?;
     let started = Instant::now();

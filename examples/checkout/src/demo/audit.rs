@@ -69,11 +69,10 @@ impl fmt::Display for Effects {
 /// Waits until all messages and transactions are finished, which may be after the customers got their
 /// answers, then reads the databases.
 pub(super) async fn read_books(deployment: &mut Deployment) -> Result<Books, BoxError> {
-    let orders = PostgresConnector::new(&deployment.postgres("orders"), None).await?;
-    let payments = PostgresConnector::new(&deployment.postgres("payments"), None).await?;
-    let charges = PostgresConnector::new(&deployment.postgres("charges"), None).await?;
-    let mails = PostgresConnector::new(&deployment.postgres("mails"), None).await?;
-    let stock = MariaDbConnector::new(&deployment.mariadb(), None, None)?;
+    let postgres = async |name| PostgresConnector::new(&format!("{}{name}", deployment.postgres), None).await;
+    let (orders, payments) = (postgres("orders").await?, postgres("payments").await?);
+    let (charges, mails) = (postgres("charges").await?, postgres("mails").await?);
+    let stock = MariaDbConnector::new(&deployment.mariadb, None, None)?;
     let count_unfinished = async || -> Result<[i64; 4], BoxError> {
         // The sequence of the queries matters: an order that commits between two of them is counted by the
         // later one.
@@ -91,7 +90,8 @@ pub(super) async fn read_books(deployment: &mut Deployment) -> Result<Books, Box
         )),
         Err(error) => Err(error.to_string()),
     };
-    deployment.wait_until(has_ended).await?;
+    // The patience also outlasts the half minute after which a message that has failed five times is retried.
+    deployment.cluster.wait_until(has_ended).await?;
 
     let mut books = Books::new();
     let mut enter = |counts: Vec<(String, i64)>, effect: fn(&mut Effects) -> &mut i64| {

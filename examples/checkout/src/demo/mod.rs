@@ -9,6 +9,6 @@ mod run;
 
 pub use audit::{Books, Effects, Findings, audit};
 pub use customers::{Answer, Answers};
-pub use deployment::{Deployment, Process};
+pub use deployment::{Deployment, PROCESSES, Process};
 pub use report::{Report, RunResult};
 pub use run::{Plan, run};

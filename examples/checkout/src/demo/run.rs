@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use tokio::task::JoinSet;
 use unanimo::BoxError;
+use unanimo_harness::faults::{Killer, Victim};
 
 use crate::demo::audit::{audit, read_books};
 use crate::demo::customers::{Answer, Answers, click_twice};
@@ -38,7 +39,8 @@ pub async fn run(deployment: &mut Deployment, plan: &Plan) -> Result<Report, Box
 async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> Result<RunResult, BoxError> {
     deployment.wait_until_open().await?;
     let (http, shops, started) = (HttpClient::default(), deployment.shops(), Instant::now());
-    let (mut clicking, mut answers, mut killed) = (JoinSet::new(), Answers::new(), Vec::new());
+    let (mut clicking, mut answers) = (JoinSet::new(), Answers::new());
+    let mut killer = Killer::new(deployment)?;
     let mut numbers = 0..plan.customers;
     let mut victims = plan.kill.iter();
     let customers_per_kill = (plan.customers / (plan.kill.len() + 1)).max(1);
@@ -58,11 +60,12 @@ async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> 
         if answers.len() % customers_per_kill == 0
             && let Some(victim) = victims.next()
         {
-            deployment.restart(*victim).await?;
-            killed.push(victim.to_string());
+            // No further customer begins meanwhile, so that the load lasts for all kills.
+            killer.restart(Victim::Role(*victim)).await?;
         }
     }
     let seconds = started.elapsed().as_secs_f64();
+    let kills = killer.finish().await?;
     let books = read_books(deployment).await?;
     let count = |is: fn(&Answer) -> bool| answers.values().filter(|[one, _]| is(one)).count();
     Ok(RunResult {
@@ -70,7 +73,7 @@ async fn run_and_audit(deployment: &mut Deployment, plan: &Plan, name: &str) -> 
         placed: count(|answer| matches!(answer, Answer::Placed(_))),
         refused: count(|answer| matches!(answer, Answer::Refused(_))),
         seconds,
-        killed,
+        killed: kills.iter().map(|kill| kill.role.to_owned()).collect(),
         findings: audit(&answers, &books),
     })
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use axum::http::StatusCode;
-use checkout::demo::{Deployment, Process};
+use checkout::demo::Deployment;
 use checkout::http_client::HttpClient;
 use serde_json::json;
 use unanimo_harness::{Chromium, eventually, fresh_folder, wait_until_blocking};
@@ -14,7 +14,7 @@ async fn the_shop_tells_the_truth_about_payment_and_stock() {
     std::fs::create_dir(&folder).unwrap();
     let mut deployment = Deployment::start(program, &folder).await.unwrap();
     deployment.wait_until_open().await.unwrap();
-    deployment.kill(Process::MailService).await.unwrap();
+    deployment.kill("mail-service").await.unwrap();
     let (http, [shop, _]) = (HttpClient::default(), deployment.shops());
     let order = async |key: &str, quantity: u32| {
         let basket = json!({ "customer": "ann", "item": "lamp", "quantity": quantity });

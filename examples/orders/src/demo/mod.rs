@@ -7,5 +7,5 @@ mod run;
 
 pub use audit::{Answer, Answers, audit};
 pub use books::{Books, ItemCount};
-pub use deployment::{Process, Shop};
+pub use deployment::{ORDER_SERVICE, STOCK_SERVICE, Shop};
 pub use run::{Report, open, run};

@@ -7,22 +7,24 @@ use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 use unanimo::{BoxError, Client, Cluster, Outcome};
+use unanimo_harness::Process;
+use unanimo_harness::faults::{Killer, Victim};
 
 use crate::checkout::{CustomerOrder, purchase};
 use crate::demo::audit::{Answer, Answers, audit};
-use crate::demo::deployment::{Process, Shop};
+use crate::demo::deployment::{ORDER_SERVICE, STOCK_SERVICE, Shop};
 
 const ORDERS: u32 = 400;
 /// Number of concurrent customers.
 const CUSTOMERS: u32 = 16;
 /// The services to kill, each after this many answers.
-const KILLS: [(usize, Process); 2] = [(130, Process::StockService), (260, Process::OrderService)];
+const KILLS: [(usize, Process); 2] = [(130, STOCK_SERVICE), (260, ORDER_SERVICE)];
 /// The items, ordered in turn.
 const ITEMS: [&str; 4] = ["lamp", "chair", "table", "shelf"];
 
 /// Waits until the shop takes orders, and returns a client.
 pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
-    let client = Cluster::new("shop", shop.coordinators())?.client()?;
+    let client = Cluster::new("shop", shop.cluster.coordinators())?.client()?;
     // This order is always refused: by the cluster until both services have registered, and then by the stock
     // service.
     let first = CustomerOrder {
@@ -37,7 +39,7 @@ pub async fn open(shop: &mut Shop) -> Result<Client, BoxError> {
             .await
             .map_err(|error| error.to_string())
     };
-    let _refused = shop.wait_until(place_first).await?;
+    let _refused = shop.cluster.wait_until(place_first).await?;
     Ok(client)
 }
 
@@ -46,7 +48,7 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
     let client = open(shop).await?;
     let stock = shop.books().await?.free;
     let started = Instant::now();
-    let (mut answers, mut killed) = (Answers::new(), Vec::new());
+    let (mut answers, mut killer) = (Answers::new(), Killer::new(&mut shop.cluster)?);
     let place_order = async |order: CustomerOrder| (order.number, place(&client, &order).await);
     let mut placing = stream::iter(orders())
         .map(place_order)
@@ -54,11 +56,11 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
     while let Some((number, answer)) = placing.next().await {
         answers.insert(number, answer);
         if let Some((_, service)) = KILLS.iter().find(|(after, _)| *after == answers.len()) {
-            shop.restart(*service)?;
-            killed.push(service.to_string());
+            killer.restart(Victim::Role(*service)).await?;
         }
     }
     let seconds = started.elapsed().as_secs_f64();
+    let kills = killer.finish().await?;
     let books = shop.books().await?;
     let (mut placed, mut refused, mut unanswered) = (0, BTreeMap::new(), Vec::new());
     for (number, answer) in &answers {
@@ -74,7 +76,7 @@ pub async fn run(shop: &mut Shop) -> Result<Report, BoxError> {
         refused,
         unanswered,
         seconds,
-        killed,
+        killed: kills.iter().map(|kill| kill.role.to_string()).collect(),
         violations: audit(&stock, &answers, &books),
         left: books.free,
     })
