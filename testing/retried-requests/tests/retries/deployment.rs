@@ -1,27 +1,10 @@
 //! Three coordinators, a PostgreSQL server, and the processes of a system under test.
 
-use std::fmt;
-
 use tempfile::TempDir;
 use unanimo::messages::{Database as _, PostgresConnection, PostgresConnector};
-use unanimo_harness::{Cluster, ClusterOptions, PATIENCE, PostgresServer, fresh_folder};
+use unanimo_harness::{Cluster, ClusterOptions, PATIENCE, PostgresServer, Process, fresh_folder};
 
 use crate::load::accounts;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Process {
-    Node(u64),
-    Role(&'static str),
-}
-
-impl fmt::Display for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node(node) => write!(f, "coordinator-{node}"),
-            Self::Role(name) => f.write_str(name),
-        }
-    }
-}
 
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster<Process>,
@@ -40,7 +23,7 @@ impl Deployment {
         let options = ClusterOptions::new("test", env!("CARGO_BIN_EXE_retried-requests"));
         let settings = [("max_connections", "300"), ("max_prepared_transactions", "200")];
         Self {
-            cluster: Cluster::launch(folder.path(), options, Process::Node).unwrap(),
+            cluster: Cluster::launch(folder.path(), options, Process::Coordinator).unwrap(),
             seed,
             system,
             postgres: PostgresServer::start(&fresh_folder(), &settings).unwrap(),
@@ -57,7 +40,7 @@ impl Deployment {
         let arguments = [&[self.system, &coordinators, role], arguments].concat();
         let arguments = arguments.into_iter().map(str::to_owned).collect();
         self.cluster
-            .start_service(Process::Role(role), arguments)
+            .start_service(Process::Service(role), arguments)
             .unwrap();
     }
 

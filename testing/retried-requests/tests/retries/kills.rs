@@ -1,13 +1,13 @@
-//! Kills each process in turn, under load. The load's progress sets the pace, so a slow machine only takes
-//! longer.
+//! Kills each process in turn, under load.
 
 use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use unanimo_harness::PATIENCE;
+use unanimo_harness::faults::{Killer, Outage, Victim};
+use unanimo_harness::{PATIENCE, Process};
 
-use crate::deployment::{Deployment, Process, number_in};
+use crate::deployment::{Deployment, number_in};
 use crate::load::{INSUFFICIENT_FUNDS, Load, OVER_LIMIT};
 
 /// Runs the load through whole rounds of kills: the leader, the API, the participants, and the other roles.
@@ -17,36 +17,47 @@ pub(crate) async fn run_with_kills(
     participants: &[&'static str],
     others: &[&'static str],
 ) {
-    let registered = deployment.cluster.wait_for_participants(participants, PATIENCE);
-    registered.await.unwrap();
-    let seed = deployment.seed;
-    let mut killer = Killer {
-        deployment,
-        load,
-        random: StdRng::seed_from_u64(!seed),
-    };
-    let roles = [&["api"], participants, others].concat();
+    let Deployment { cluster, seed, .. } = deployment;
+    cluster
+        .wait_for_participants(participants, PATIENCE)
+        .await
+        .unwrap();
+    let service = |name| Victim::Role(Process::Service(name));
+    let mut victims = vec![Victim::Leader];
+    victims.extend([&["api"], participants, others].concat().into_iter().map(service));
     let duration = Duration::from_secs(number_in("UNANIMO_SECONDS").unwrap_or(15));
+    let mut random = StdRng::seed_from_u64(!*seed);
+    // More payments than there are callers, so that some have begun after the last kill.
+    let mut payments = || random.random_range(15..40);
+    let tally = &load.tally;
+    let (paid, unavailable) = (|| tally.count("paid"), || tally.count("503"));
+
     let kills = async {
-        let started = Instant::now();
-        killer.wait_for_payments().await;
+        let (mut killer, started) = (Killer::new(cluster).unwrap(), Instant::now());
         loop {
-            killer.kill_leader().await;
-            for role in &roles {
-                killer.kill(role, None).await;
-            }
+            killer.in_turn(victims.clone(), payments(), paid).await.unwrap();
             if started.elapsed() >= duration {
                 break;
             }
         }
         // The API's own retries hide a quick restart, so one outage lasts until it gives up.
-        killer.kill(participants[0], Some("503")).await;
+        let participant = service(participants[0]);
+        killer
+            .inject(participant, Outage::DownUntilRestored)
+            .await
+            .unwrap();
+        killer
+            .wait_for_more("replies with 503", 1, unavailable)
+            .await
+            .unwrap();
+        killer.restore().await.unwrap();
+        killer.wait_for_more("payments", payments(), paid).await.unwrap();
         load.stop();
+        killer.finish().await.unwrap()
     };
-    tokio::join!(load.run(seed), kills);
+    let ((), kills) = tokio::join!(load.run(*seed), kills);
 
-    let tally = &load.tally;
-    println!("{tally:?}");
+    println!("{} kills, {tally:?}", kills.len());
     tally.assert_seen(&[
         "paid",
         INSUFFICIENT_FUNDS,
@@ -55,60 +66,10 @@ pub(crate) async fn run_with_kills(
         "503",
         "no reply",
     ]);
-    for victim in ["leader"].iter().chain(&roles) {
-        tally.assert_seen(&[&format!("killed {victim}")]);
-    }
-}
-
-struct Killer<'a> {
-    deployment: &'a mut Deployment,
-    load: &'a Load,
-    random: StdRng,
-}
-
-impl Killer<'_> {
-    /// The node stays down until its successor has committed payments.
-    async fn kill_leader(&mut self) {
-        let nodes = self.deployment.cluster.status_client().unwrap();
-        let caught_up = async || nodes.all_caught_up().await;
-        self.deployment
-            .wait_until("all nodes have caught up", caught_up)
-            .await;
-        let leader = self.deployment.cluster.wait_for_leader(PATIENCE).await.unwrap();
-        let leader = Process::Node(leader.node);
-        self.deployment.cluster.kill_together(&[leader]).unwrap();
-        self.load.tally.add("killed leader");
-        self.wait_for_payments().await;
-        self.deployment.cluster.start(leader).unwrap();
-    }
-
-    /// The process restarts at once, or after a caller has seen the event `down_until`.
-    async fn kill(&mut self, role: &'static str, down_until: Option<&str>) {
-        // Unlike `kill`, this fails if the process is not running.
-        self.deployment
-            .cluster
-            .kill_together(&[Process::Role(role)])
-            .unwrap();
-        self.load.tally.add(&format!("killed {role}"));
-        if let Some(event) = down_until {
-            self.wait_for(event, 1).await;
-        }
-        self.deployment.cluster.start(Process::Role(role)).unwrap();
-        self.wait_for_payments().await;
-    }
-
-    /// Waits for more payments than there are callers, so that some have begun after the last kill.
-    async fn wait_for_payments(&mut self) {
-        let more = self.random.random_range(15..40);
-        self.wait_for("paid", more).await;
-    }
-
-    async fn wait_for(&mut self, event: &str, more: usize) {
-        let tally = &self.load.tally;
-        let enough = tally.count(event) + more;
-        let what = format!("{more} more times {event:?}");
-        self.deployment
-            .wait_until(&what, async || tally.count(event) >= enough)
-            .await;
+    for victim in victims {
+        assert!(
+            kills.iter().any(|kill| kill.victim == victim),
+            "{victim:?} was never killed"
+        );
     }
 }

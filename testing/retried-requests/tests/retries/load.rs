@@ -128,11 +128,8 @@ impl Load {
 
     pub(crate) async fn post(&self, payment: &Payment) -> Answer {
         let request = self.http.post(&self.url).json(payment);
-        let key = match std::env::var("RED") {
-            Ok(_) => rand::random::<u64>().to_string(),
-            _ => payment.reference.clone(),
-        }; // RED
-        self.send(request.header("idempotency-key", &key)).await
+        self.send(request.header("idempotency-key", &payment.reference))
+            .await
     }
 
     pub(crate) async fn look_up(&self, key: &str) -> Answer {

@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use redis::Value;
 use unanimo::mariadb::Connector;
 use unanimo::mariadb::mysql_async::{Row, prelude::Queryable as _};
-use unanimo_harness::{MariaDbServer, RedisServer, fresh_folder};
+use unanimo_harness::{MariaDbServer, Process, RedisServer, fresh_folder};
 
 use crate::audit::{audit, rows};
-use crate::deployment::{Deployment, Process, connect};
+use crate::deployment::{Deployment, connect};
 use crate::kills::run_with_kills;
 use crate::load::Load;
 
@@ -31,7 +31,7 @@ async fn a_key_has_one_answer_one_effect_and_one_event_despite_kills() {
         .unwrap();
 
     let [api, wallet_address, ledger_address] = [(); 3].map(|()| deployment.address());
-    let folder = deployment.cluster.data(Process::Role("ledger"));
+    let folder = deployment.cluster.data(Process::Service("ledger"));
     deployment.start("api", &[&api]);
     deployment.start("wallet", &[&wallet_address, &wallet, &redis.url()]);
     deployment.start("ledger", &[&ledger_address, &ledger, folder.to_str().unwrap()]);
