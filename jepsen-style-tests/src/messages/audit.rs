@@ -146,8 +146,7 @@ mod tests {
     use tokio::task::spawn_blocking;
     use unanimo_messages::create_consumer_tables;
 
-    use super::super::database::DatabaseKind;
-    use super::super::servers::start_database;
+    use super::super::database::{DatabaseKind, start_database};
     use super::*;
 
     /// A message whose next attempt is in the year 2255.
@@ -162,7 +161,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("database");
         let server = spawn_blocking(move || start_database(DatabaseKind::Postgres, &path));
-        let (_server, url) = server.await.unwrap().unwrap();
+        let (url, _server) = server.await.unwrap().unwrap();
         let mut sql = AnyConnection::open(&url).await.unwrap();
         create_consumer_tables(&mut sql).await.unwrap();
         sql.run_script(SET_ASIDE).await.unwrap();

@@ -11,15 +11,16 @@ use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{Connection, ConnectionProperties};
 use serde::{Deserialize, Serialize};
-use unanimo_harness::{KafkaBroker, NatsServer, RabbitMqServer, RedisServer, ServerError, SqsServer};
+use tokio::runtime::Handle;
+use unanimo_harness::{
+    KafkaBroker, NatsServer, RabbitMqServer, RedisServer, SharedServer, SqsServer, target_tmp,
+};
 use unanimo_messages::{BoxError, Relay, RelayOptions};
 use unanimo_messages_kafka::{KafkaOptions, KafkaPublisher};
 use unanimo_messages_nats::{NatsOptions, NatsPublisher};
 use unanimo_messages_rabbitmq::{RabbitMqOptions, RabbitMqPublisher};
 use unanimo_messages_redis::{RedisOptions, RedisPublisher};
 use unanimo_messages_sqs::{SqsOptions, SqsPublisher};
-
-use super::servers::Server;
 
 #[allow(clippy::unwrap_used)]
 #[path = "../../../messages/kafka/tests/kafka/admin.rs"]
@@ -59,40 +60,39 @@ pub(super) enum Broker {
 }
 
 impl Broker {
-    /// Starts a server in this folder, which must not exist, and returns its URL. Blocks. A broker that has
-    /// no system package is installed in the folder `programs`.
-    pub(super) fn start(self, folder: &Path, programs: &Path) -> Result<(Server, String), ServerError> {
+    /// Starts a server with its queues in this folder, which must not exist, and returns its URL and itself.
+    /// Blocks, and needs a runtime.
+    pub(super) fn start(self, folder: &Path) -> Result<(String, SharedServer), BoxError> {
+        let with_queues = |url: String| Handle::current().block_on(self.create_queues(&url)).map(|()| url);
         Ok(match self {
             Self::Rabbitmq => {
                 let server = RabbitMqServer::start(folder)?;
-                let url = server.url();
-                (Server::RabbitMq(server), url)
+                let url = with_queues(server.url())?;
+                // The first kill may follow within seconds.
+                server.sync_definitions()?;
+                (url, server.into())
             }
             Self::Nats => {
                 let server = NatsServer::start(folder, &[])?;
-                let url = server.url();
-                (Server::Nats(server), url)
+                (with_queues(server.url())?, server.into())
             }
             Self::Redis => {
                 let server = RedisServer::start(folder, &[])?;
-                let url = server.url();
-                (Server::Redis(server), url)
+                (with_queues(server.url())?, server.into())
             }
             Self::Kafka => {
                 let server = KafkaBroker::start(folder, &KAFKA)?;
-                let address = server.address();
-                (Server::Kafka(server), address)
+                (with_queues(server.address())?, server.into())
             }
             Self::Sqs => {
-                let server = SqsServer::start(folder, programs)?;
-                let address = server.address();
-                (Server::Sqs(server), address)
+                let server = SqsServer::start(folder, &target_tmp()?)?;
+                (with_queues(server.address())?, server.into())
             }
         })
     }
 
     /// Creates a queue for each topic, as the operator of a broker does.
-    pub(super) async fn create_queues(self, url: &str) -> Result<(), BoxError> {
+    async fn create_queues(self, url: &str) -> Result<(), BoxError> {
         let topics = [ORDERS, SHIPMENTS];
         match self {
             Self::Rabbitmq => {

@@ -2,8 +2,11 @@
 //!
 //! The type is an enum and not a type parameter, which would compile the consumer of each broker once more.
 
+use std::path::Path;
+
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
+use unanimo_harness::{Flavor, MariaDbServer, PostgresServer, ServerError, SharedServer};
 use unanimo_mariadb::mysql_async::{self, Conn};
 use unanimo_messages::{
     BoxError, Connection, Database, Dialect, MariaDbConnection, MariaDbConnector, PostgresConnection,
@@ -19,6 +22,32 @@ pub(super) enum DatabaseKind {
     Mariadb,
     /// With XA. `mysqld` has to be in PATH.
     Mysql,
+}
+
+/// Starts a database server for all services, in a folder that must not exist. Returns the URL of a database
+/// that exists, and the server. Blocks.
+pub(super) fn start_database(
+    kind: DatabaseKind,
+    folder: &Path,
+) -> Result<(String, SharedServer), ServerError> {
+    // Enough for the participants and consumers, plus connections of killed processes that the server has not
+    // closed yet.
+    let connections = "300";
+    let flavor = match kind {
+        DatabaseKind::Mariadb => Flavor::MariaDb,
+        DatabaseKind::Mysql => Flavor::MySql,
+        DatabaseKind::Postgres => {
+            let settings = [
+                ("max_connections", connections),
+                ("max_prepared_transactions", "200"),
+                ("shared_buffers", "32MB"),
+            ];
+            let server = PostgresServer::start(folder, &settings)?;
+            return Ok((server.url("postgres"), server.into()));
+        }
+    };
+    let server = MariaDbServer::start_as(flavor, folder, &[("max-connections", connections)])?;
+    Ok((server.url("main"), server.into()))
 }
 
 #[derive(Clone)]

@@ -16,7 +16,6 @@ mod kills;
 mod load;
 mod process;
 mod report;
-mod servers;
 mod setup;
 mod world;
 

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use clap::ValueEnum as _;
 use serde::Serialize;
 
 use super::audit::{Audit, Leftovers};
 use super::broker::Broker;
 use super::database::DatabaseKind;
 use super::effects::Violations;
-use super::kills::Victim;
+use super::kills::VictimKind;
 use super::setup::name_of;
 
 /// The result of a run. `--json` prints it in one line.
@@ -22,7 +23,7 @@ pub struct Report {
     pub(super) with_inbox: bool,
     #[serde(flatten)]
     pub(super) audit: Audit,
-    pub(super) kills: BTreeMap<Victim, u64>,
+    pub(super) kills: BTreeMap<VictimKind, u64>,
 }
 
 impl Report {
@@ -44,9 +45,9 @@ impl Report {
 
     /// The victims that were never killed, because the run was too short.
     fn never_killed(&self) -> Vec<String> {
-        let all = Victim::ALL.into_iter();
+        let all = VictimKind::value_variants().iter();
         let never_killed = all.filter(|victim| !self.kills.contains_key(victim));
-        never_killed.map(|victim| victim.to_string()).collect()
+        never_killed.map(name_of).collect()
     }
 }
 
@@ -89,7 +90,9 @@ impl fmt::Display for Report {
             )?;
         }
         let kills = self.kills.iter();
-        let kills: Vec<String> = kills.map(|(victim, count)| format!("{victim} {count}")).collect();
+        let kills: Vec<String> = kills
+            .map(|(victim, count)| format!("{} {count}", name_of(victim)))
+            .collect();
         write!(f, "kills: {}", kills.join(", "))?;
         let never_killed = self.never_killed();
         if !never_killed.is_empty() {
@@ -127,7 +130,10 @@ mod tests {
             seed: 1,
             with_inbox,
             audit,
-            kills: Victim::ALL.into_iter().map(|victim| (victim, 2)).collect(),
+            kills: VictimKind::value_variants()
+                .iter()
+                .map(|&victim| (victim, 2))
+                .collect(),
         }
     }
 
@@ -157,7 +163,7 @@ mod tests {
     fn a_run_fails_if_a_victim_is_never_killed() {
         let mut report = report(true, Violations::default(), 0);
         assert!(report.holds());
-        report.kills.remove(&Victim::Consumer);
+        report.kills.remove(&VictimKind::Consumer);
         assert!(!report.holds());
         assert!(report.to_string().ends_with("too short: consumer"), "{report}");
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
+use unanimo_harness::Process;
 use unanimo_messages::BoxError;
 
 use super::broker::Broker;
@@ -40,11 +41,21 @@ impl Role {
     ];
     pub(super) const RELAYS: [Self; 2] = [Self::Relay1, Self::Relay2];
     pub(super) const CONSUMERS: [Self; 2] = [Self::Consumer1, Self::Consumer2];
+
+    pub(super) fn process(self) -> Process {
+        Process::Service(match self {
+            Self::Relay1 => "relay1",
+            Self::Relay2 => "relay2",
+            Self::Consumer1 => "consumer1",
+            Self::Consumer2 => "consumer2",
+            Self::Stock => "stock",
+        })
+    }
 }
 
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&name_of(self))
+        self.process().fmt(f)
     }
 }
 

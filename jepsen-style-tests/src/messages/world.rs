@@ -1,20 +1,19 @@
 //! A cluster, a database, a broker, and the processes of two services.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
-use unanimo_harness::{Cluster, ClusterOptions, Proxy};
+use unanimo_harness::{Cluster, ClusterOptions, Process, Proxy};
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
 use super::Arguments;
-use super::database::{AnyConnection, in_dialect};
+use super::broker::Broker;
+use super::database::{AnyConnection, in_dialect, start_database};
 use super::load::KEYS;
-use super::servers::{Server, SharedServer, start_database};
 use super::setup::{Role, SHOP, STOCK, Service, Setup};
-use crate::cluster::{CLUSTER, Member, node_settings};
+use crate::cluster::{CLUSTER, node_settings};
 
 /// Timeout for all processes to start serving.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,29 +41,13 @@ const SET_ASIDE: [&str; 2] = [
      create trigger record_error after insert on unanimo_blocked_keys for each row insert into set_aside values (new.error)",
 ];
 
-/// A process of a run, other than a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Process {
-    Coordinator(u64),
-    Service(Role),
-}
-
-impl fmt::Display for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Coordinator(node) => Member::Coordinator(*node).fmt(f),
-            Self::Service(role) => role.fmt(f),
-        }
-    }
-}
+pub(super) const DATABASE: Process = Process::Service("database");
+pub(super) const BROKER: Process = Process::Service("broker");
 
 /// The processes of a run. Dropping the value kills them, and waits for their exit.
-// Field order is drop order: the services exit before the servers that they use.
 pub(super) struct World {
     pub(super) setup: Setup,
     pub(super) cluster: Cluster<Process>,
-    pub(super) database: SharedServer,
-    pub(super) broker: SharedServer,
     /// The proxy in front of a broker that cannot be killed.
     pub(super) network: Option<Proxy>,
 }
@@ -72,31 +55,28 @@ pub(super) struct World {
 impl World {
     /// Starts the servers and the coordinators in this folder.
     pub(super) async fn start(arguments: &Arguments, folder: &Path) -> Result<Self, BoxError> {
-        let executable = std::env::current_exe()?;
-        // Cargo's folder for temporary files of tests, where the brokers' tests install the same programs.
-        let programs = executable.ancestors().nth(2).unwrap_or(folder).join("tmp");
         let (kind, database_kind) = (arguments.broker, arguments.database);
         let (database, broker) = (folder.join("database"), folder.join("broker"));
         let (database, broker) = tokio::try_join!(
             spawn_blocking(move || start_database(database_kind, &database)),
-            spawn_blocking(move || kind.start(&broker, &programs)),
+            spawn_blocking(move || kind.start(&broker)),
         )?;
-        let ((database, database_url), (broker, broker_url)) = (database?, broker?);
+        let ((database_url, database), (broker_url, broker)) = (database?, broker?);
         create_databases(&database_url).await?;
-        kind.create_queues(&broker_url).await?;
-        let broker = spawn_blocking(move || broker.sync_definitions().map(|()| broker)).await??;
         // A kill would lose the messages of an in-memory broker, so a run cuts its connections instead.
-        let network = match &broker {
-            Server::Sqs(server) => Some(Proxy::start(&server.address()).await),
+        let network = match kind {
+            Broker::Sqs => Some(Proxy::start(&broker_url).await),
             _ => None,
         };
 
         let options = ClusterOptions {
             tls: true,
             settings: node_settings(RETENTION),
-            ..ClusterOptions::new(CLUSTER, &executable)
+            ..ClusterOptions::new(CLUSTER, std::env::current_exe()?)
         };
         let mut cluster = Cluster::launch(folder, options, Process::Coordinator)?;
+        cluster.add_server(DATABASE, database);
+        cluster.add_server(BROKER, broker);
         let mut addresses = BTreeMap::new();
         for role in Role::ALL {
             addresses.insert(role, cluster.reserve_address()?);
@@ -128,8 +108,6 @@ impl World {
         };
         Ok(Self {
             cluster,
-            database: SharedServer::new(database),
-            broker: SharedServer::new(broker),
             network,
             setup,
         })
@@ -142,7 +120,7 @@ impl World {
             let role_name = role.to_string();
             let arguments = ["message-process", "--role", &role_name, "--setup", &setup];
             self.cluster
-                .start_service(Process::Service(role), arguments.map(str::to_owned).to_vec())?;
+                .start_service(role.process(), arguments.map(str::to_owned).to_vec())?;
         }
         self.cluster
             .wait_for_participants(&[SHOP, STOCK], START_TIMEOUT)
