@@ -85,7 +85,13 @@ pub async fn run(arguments: &Arguments) -> Result<Report, BoxError> {
 }
 
 async fn run_in(folder: &Path, arguments: &Arguments) -> Result<Report, BoxError> {
-    let mut world = World::start(arguments, folder).await?;
+    let mut world = World::start(
+        arguments.broker,
+        arguments.database,
+        !arguments.without_inbox,
+        folder,
+    )
+    .await?;
     let ended = run_and_audit(&mut world, arguments).await;
     if !ended.as_ref().is_ok_and(Report::holds) {
         tracing::error!("log tails:\n{}", world.cluster.log_tails());

@@ -8,9 +8,8 @@ use tokio::task::spawn_blocking;
 use unanimo_harness::{Cluster, ClusterOptions, Process, Proxy};
 use unanimo_messages::{BoxError, Outbox, create_consumer_tables};
 
-use super::Arguments;
 use super::broker::Broker;
-use super::database::{AnyConnection, in_dialect, start_database};
+use super::database::{AnyConnection, DatabaseKind, in_dialect, start_database};
 use super::load::KEYS;
 use super::setup::{Role, SHOP, STOCK, Service, Setup};
 use crate::cluster::{CLUSTER, node_settings};
@@ -54,8 +53,12 @@ pub(super) struct World {
 
 impl World {
     /// Starts the servers and the coordinators in this folder.
-    pub(super) async fn start(arguments: &Arguments, folder: &Path) -> Result<Self, BoxError> {
-        let (kind, database_kind) = (arguments.broker, arguments.database);
+    pub(super) async fn start(
+        kind: Broker,
+        database_kind: DatabaseKind,
+        with_inbox: bool,
+        folder: &Path,
+    ) -> Result<Self, BoxError> {
         let (database, broker) = (folder.join("database"), folder.join("broker"));
         let (database, broker) = tokio::try_join!(
             spawn_blocking(move || start_database(database_kind, &database)),
@@ -103,7 +106,7 @@ impl World {
             coordinators: cluster.coordinators(),
             client_certificate: certificates.of(CLIENT),
             addresses,
-            with_inbox: !arguments.without_inbox,
+            with_inbox,
             folder: folder.to_owned(),
         };
         Ok(Self {
