@@ -215,7 +215,8 @@ impl ResourceManager for Session {
                 self.trace(server, transaction, "is applied");
             }
             match server.marks.contains_key(&transaction) {
-                true => Ok(Durable::AfterSync),
+                // As for the real adapter, the journal's sync makes the commit durable.
+                true => Ok(Durable::Already),
                 false => Err(ResourceError::promise_lost("neither a promise nor a mark exists")),
             }
         });
