@@ -38,6 +38,8 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand};
 use unanimo_program::{LogFormat, log_to};
 
+use crate::environment::process_random;
+
 /// The allocator of the `unanimo` command. A run makes millions of short-lived allocations.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -95,20 +97,8 @@ pub(crate) struct Seeds {
     json: bool,
 }
 
-/// A build without deterministic scheduling refuses to run.
-fn require_seeds(is_seeded: bool) -> Result<(), &'static str> {
-    is_seeded.then_some(()).ok_or(
-        "this build is not deterministic: tokio cannot be seeded. Rebuild with\n\
-         RUSTFLAGS='--cfg tokio_unstable' cargo run --release -p unanimo-full-stack --target-dir target/full-stack -- ...",
-    )
-}
-
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Err(error) = require_seeds(cfg!(tokio_unstable)) {
-        let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");
-        return ExitCode::FAILURE;
-    }
     log_to(io::stderr, LogFormat::Text, "off");
     if let Err(error) = unanimo_coordinator::mutants::plant_selected() {
         let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");
@@ -130,25 +120,12 @@ fn run_and_print(
     trace: bool,
     folder: Option<&Path>,
 ) -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let outcome = run::run(seed, trace, folder)?;
+    let outcome = process_random::with_seed(seed, || {
+        run::run(seed, trace, folder).map_err(|error| error.to_string())
+    })??;
     println!("{}", serde_json::to_string(&outcome)?);
     Ok(match outcome.violations.is_empty() {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_build_without_a_seeded_tokio_names_the_remedy() {
-        assert_eq!(require_seeds(true), Ok(()));
-        let refused = require_seeds(false).unwrap_err();
-        assert!(
-            refused.contains("RUSTFLAGS='--cfg tokio_unstable' cargo run"),
-            "{refused}"
-        );
-    }
 }

@@ -18,7 +18,6 @@ use crate::cluster::initiator::{Initiator, Signals};
 use crate::cluster::ledger::Ledger;
 use crate::cluster::status::observe;
 use crate::decision_observer::DecisionObserver;
-use crate::draw::SeededRng;
 use crate::environment::process_clock;
 use crate::notes::{Notes, Violation};
 use crate::plan::Plan;
@@ -40,7 +39,6 @@ pub(crate) fn run(
     print_trace: bool,
     folder: Option<&Path>,
 ) -> Result<RunResult, Box<dyn std::error::Error>> {
-    seed_raft(seed);
     std::panic::set_hook(Box::new(|panic| {
         // Prints the panic immediately, because the process may crash during the cleanup.
         let _ = writeln!(io::stderr(), "{panic}");
@@ -75,15 +73,6 @@ fn watch_progress(steps: Arc<AtomicU64>) {
             before = now;
         }
     });
-}
-
-fn seed_raft(seed: u64) {
-    let seed = SeededRng::new(seed, "raft").number();
-    #[cfg(tokio_unstable)]
-    unanimo_coordinator::seed_raft(seed);
-    // Not reached: `main` refuses a build without a seeded tokio.
-    #[cfg(not(tokio_unstable))]
-    let _ = seed;
 }
 
 struct Run {

@@ -1,6 +1,5 @@
-//! Tests the command line, in a build with deterministic scheduling.
+//! Tests the command line.
 
-#![cfg(tokio_unstable)]
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
 

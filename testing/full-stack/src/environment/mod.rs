@@ -2,8 +2,8 @@
 //!
 //! A run is repeatable only if nothing in it depends on the real machine. The shipped code takes its clock,
 //! its disk and its connections as parameters, and gets them from `clock`, `disk` and `network`. Libraries
-//! that read the time themselves get it from `process_clock`, the only module with unsafe code. `failure` and
-//! `links` inject the faults of disks and of the network.
+//! that read the time themselves get it from `process_clock`, and their randomness from `process_random`; only
+//! these two modules have unsafe code. `failure` and `links` inject the faults of disks and of the network.
 
 pub(crate) mod clock;
 pub(crate) mod disk;
@@ -11,3 +11,4 @@ pub(crate) mod failure;
 pub(crate) mod links;
 pub(crate) mod network;
 pub(crate) mod process_clock;
+pub(crate) mod process_random;
