@@ -4,38 +4,56 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use serde::Serialize;
 
-use crate::Seeds;
 use crate::plan::Fault;
 use crate::run::RunResult;
 
 /// Coverage counters. A counter that is still zero after many seeds shows that the runs never exercise its
 /// event.
-const COUNTERS: [&str; 40] = [
+const COUNTERS: &[&str] = &[
+    "abort_forgotten",
     "another_request_refused",
-    "outcome_queried",
     "branch_aborted",
     "branch_committed",
+    "clock_drifted",
+    "commit_forgotten",
     "commit_repeated_after_a_crash",
     "commits_synced",
     "database_restarted",
-    "decision_forgotten",
+    "decision_kept_for_a_member",
     "duplicate_message",
     "failed_sync_of_a_folder",
     "failed_sync_of_a_journal",
     "failed_sync_of_a_snapshot",
     "failed_write_of_a_table",
+    "http_interactive_answered",
+    "http_interactive_committed",
+    "http_key_answered",
+    "http_look_up_answered",
+    "http_request_repeated",
+    "http_submit_answered",
     "in_doubt_after_a_restart",
     "inquiry",
     "interactive_committed",
+    "interactive_key_answered",
+    "key_answer_repeated",
+    "key_looked_up",
+    "key_of_another_request_refused",
+    "key_passed_to_another_attempt",
+    "key_retried",
+    "key_reused_after_the_window",
+    "key_used_concurrently",
     "leader_changed",
+    "leadership_transferred",
     "nested_call_joined",
     "operation_repeated_at_a_peer",
+    "outcome_queried",
     "power_loss_at_end",
     "power_lost_in_the_middle_of_work",
     "promise_ended_by_a_peer",
@@ -50,20 +68,47 @@ const COUNTERS: [&str; 40] = [
     "submitted_concurrently",
     "told_aborted",
     "told_committed",
+    "told_disk_low",
+    "told_expired",
+    "told_overloaded",
     "told_unknown",
+    "transactions",
     "unknown_outcome_retried",
-    "key_retried",
     "unsynced_commit_lost",
     "voted_no",
     "voted_read_only",
-    "transactions",
 ];
 /// Minimum number of seeds for which a counter at zero is an error.
-const MIN_SEEDS_FOR_COVERAGE: u64 = 50;
+const MIN_SEEDS_FOR_COVERAGE: u64 = 200;
 /// Real-time limit of one seed, many times the duration of a seed on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum length of the reported error output of a process.
 const MAX_ERROR_OUTPUT: usize = 1000;
+
+#[derive(Debug, Args)]
+pub(crate) struct Seeds {
+    /// Number of seeds.
+    #[arg(long, default_value_t = 50)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// Number of parallel seeds.
+    #[arg(long, default_value_t = 1)]
+    jobs: usize,
+    /// Run each seed twice, and compare the traces.
+    #[arg(long)]
+    twice: bool,
+    /// Stop at the first seed with a violation.
+    #[arg(long)]
+    until_violation: bool,
+    /// Write the history and the evidence of each seed into a subfolder of this folder.
+    #[arg(long)]
+    folder: Option<PathBuf>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    json: bool,
+}
 
 #[derive(Debug, Default, Serialize)]
 struct Summary {
@@ -91,7 +136,7 @@ pub(crate) fn run(arguments: &Seeds) -> Result<ExitCode, Box<dyn std::error::Err
     let started = Instant::now();
     let mut summary = Summary::default();
     for name in COUNTERS {
-        summary.counters.insert(name.to_owned(), 0);
+        summary.counters.insert((*name).to_owned(), 0);
     }
     for kind in Fault::KINDS {
         summary.faults.insert(kind.to_owned(), 0);
@@ -152,24 +197,11 @@ struct Process {
 }
 
 #[derive(Debug)]
-pub(crate) enum SeedResult {
+enum SeedResult {
     /// The run completed.
     Ended(Box<RunResult>),
     /// The process ended without a result, or timed out.
     Crashed(String),
-}
-
-/// Runs one seed, with this planted bug, if any.
-pub(crate) fn run_seed(seed: u64, mutant: Option<&str>) -> io::Result<SeedResult> {
-    let mut process = Process::start(seed, mutant, None)?;
-    let since = Instant::now();
-    loop {
-        process.poll(since)?;
-        if let Some(result) = process.result.take() {
-            return Ok(result);
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 impl RunningSeed {
@@ -180,7 +212,7 @@ impl RunningSeed {
             .as_ref()
             .map(|folder| folder.join(seed.to_string()));
         // Only the first process gets the folder: two would race to rename the same temporary file.
-        let processes = (0..count).map(|_| Process::start(seed, None, folder.take().as_deref()));
+        let processes = (0..count).map(|_| Process::start(seed, folder.take().as_deref()));
         Ok(Self {
             seed,
             since: Instant::now(),
@@ -201,14 +233,11 @@ impl RunningSeed {
 }
 
 impl Process {
-    fn start(seed: u64, mutant: Option<&str>, folder: Option<&Path>) -> io::Result<Self> {
+    fn start(seed: u64, folder: Option<&Path>) -> io::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["seed", &seed.to_string()]);
         if let Some(folder) = folder {
             command.arg("--folder").arg(folder);
-        }
-        if let Some(mutant) = mutant {
-            command.env("UNANIMO_MUTANT", mutant);
         }
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let output = child.stdout.take().map(read_all);

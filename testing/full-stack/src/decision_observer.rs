@@ -4,23 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use unanimo_core::{Decision, Members, TransactionId};
-use unanimo_proto::storage::decode_decision_record;
-use unanimo_table::{Batch, Entry, Table, TableError};
+use unanimo_core::{Decision, Members, ParticipantId, TransactionId};
 
 use crate::environment::disk::WatchedDisk;
-use crate::environment::failure::FailingTable;
 use crate::notes::Notes;
-
-/// Key prefix of decision records; defined by the coordinator.
-const RECORD: u8 = b'd';
+use crate::retention_observer::RetentionObserver;
 
 /// All decisions of a run, observed at every node. A clone is another handle.
 #[derive(Clone)]
 pub(crate) struct DecisionObserver {
     notes: Notes,
+    retention: RetentionObserver,
+    /// The participants whose registration any node has applied.
+    registered: Arc<Mutex<BTreeSet<String>>>,
     decisions: Arc<Mutex<BTreeMap<TransactionId, Decision>>>,
     /// The members that have to prepare, by transaction.
     writers: Arc<Mutex<BTreeMap<TransactionId, Vec<String>>>>,
@@ -34,11 +33,14 @@ pub(crate) struct DecisionObserver {
 impl DecisionObserver {
     pub(crate) fn new(
         notes: Notes,
+        window: Duration,
         logs: impl IntoIterator<Item = WatchedDisk>,
         journals: BTreeMap<String, WatchedDisk>,
     ) -> Self {
         Self {
+            retention: RetentionObserver::new(notes.clone(), window),
             notes,
+            registered: Arc::default(),
             decisions: Arc::default(),
             writers: Arc::default(),
             visible: Arc::default(),
@@ -49,11 +51,23 @@ impl DecisionObserver {
 
     /// Records which participants a transaction writes to, and which therefore have to prepare.
     pub(crate) fn expect(&self, transaction: TransactionId, writers: Vec<String>) {
-        lock(&self.writers).entry(transaction).or_insert(writers);
+        self.writers.lock().entry(transaction).or_insert(writers);
     }
 
     pub(crate) fn notes(&self) -> Notes {
         self.notes.clone()
+    }
+
+    pub(crate) fn retention(&self) -> &RetentionObserver {
+        &self.retention
+    }
+
+    pub(crate) fn note_registered(&self, participant: &str) {
+        self.registered.lock().insert(participant.to_owned());
+    }
+
+    pub(crate) fn are_registered<'a>(&self, mut members: impl Iterator<Item = &'a ParticipantId>) -> bool {
+        members.all(|member| self.registered.lock().contains(member.as_str()))
     }
 
     pub(crate) fn get(&self, transaction: TransactionId) -> Option<Decision> {
@@ -83,19 +97,27 @@ impl DecisionObserver {
         }
     }
 
+    /// Called when a participant gives up a promise. That needs an Abort (R3), or an id that was closed without
+    /// a decision, and so can never commit.
+    pub(crate) fn check_released(&self, host: &str, transaction: TransactionId) {
+        if self.get(transaction).is_some() || !self.retention.is_closed(transaction) {
+            self.check_received(host, transaction, false);
+        }
+    }
+
     /// Records that readers at a participant see the effects of a commit.
     pub(crate) fn note_visible(&self, participant: &str, transaction: TransactionId) {
-        lock(&self.visible).insert((transaction, participant.to_owned()));
+        self.visible.lock().insert((transaction, participant.to_owned()));
     }
 
     /// Called when an initiator hears of a commit. Checks that it has been visible at each writing member
     /// that the answer does not name.
     pub(crate) fn check_visible(&self, transaction: TransactionId, unapplied: &Members) {
-        let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
+        let writers = self.writers.lock().get(&transaction).cloned().unwrap_or_default();
         for name in writers {
             if unapplied.iter().any(|member| member.as_str() == name) {
                 self.notes.count("answered_with_an_unapplied_member");
-            } else if !lock(&self.visible).contains(&(transaction, name.clone())) {
+            } else if !self.visible.lock().contains(&(transaction, name.clone())) {
                 let what = format!("{transaction} is reported as applied at {name}, where a read misses it");
                 self.notes.record_violation("answered_before_applied", what);
             }
@@ -105,7 +127,7 @@ impl DecisionObserver {
     /// Checks that each writing member of a committed transaction has a durable record with the transaction's
     /// id (R3).
     fn check_promised(&self, transaction: TransactionId) {
-        let writers = lock(&self.writers).get(&transaction).cloned().unwrap_or_default();
+        let writers = self.writers.lock().get(&transaction).cloned().unwrap_or_default();
         let has_promised = |name: &&String| {
             let journal = self.journals.get(*name);
             journal.is_some_and(|journal| journal.has_durable(transaction))
@@ -117,23 +139,41 @@ impl DecisionObserver {
     }
 
     /// Records a decision that a node applies. The first one is final (R1).
-    fn apply(&self, node: &str, key: &[u8], value: &[u8]) -> Result<(), Box<dyn std::error::Error>> {
-        let transaction = transaction_of(key)?;
-        let decision = decode_decision_record(value)?.decision;
-        let known = self.get(transaction);
-        if known.is_none() && decision.is_commit() {
-            self.check_promised(transaction);
+    pub(crate) fn apply(&self, node: &str, transaction: TransactionId, decision: Decision) {
+        match self.get(transaction) {
+            None => {
+                if decision.is_commit() {
+                    self.check_promised(transaction);
+                }
+                self.retention.record(transaction);
+                self.lock().insert(transaction, decision);
+            }
+            Some(known) if known != decision => {
+                let what = format!(
+                    "conflicting decisions for {transaction}: {decision:?} at {node}, {known:?} earlier"
+                );
+                self.notes.record_violation("two_decisions", what);
+            }
+            Some(_) => {}
         }
-        let known = known.unwrap_or_else(|| {
-            self.lock().insert(transaction, decision.clone());
-            decision.clone()
-        });
-        if known != decision {
-            let what =
-                format!("conflicting decisions for {transaction}: {decision:?} at {node}, {known:?} earlier");
-            self.notes.record_violation("two_decisions", what);
+    }
+
+    /// Records that a node forgets a decision. A commit has to be kept until every member has it, because an
+    /// inquiry would get Abort (R7).
+    pub(crate) fn forget(&self, transaction: TransactionId) {
+        if !self.retention.forget(transaction) {
+            return;
         }
-        Ok(())
+        if self.get(transaction) != Some(Decision::Commit) {
+            return self.notes.count("abort_forgotten");
+        }
+        self.notes.count("commit_forgotten");
+        for name in self.writers.lock().get(&transaction).into_iter().flatten() {
+            if !self.visible.lock().contains(&(transaction, name.clone())) {
+                let what = format!("the commit of {transaction} is forgotten before {name} has applied it");
+                self.notes.record_violation("forgotten_before_applied", what);
+            }
+        }
     }
 
     /// Records a decision as if a node had applied it.
@@ -143,55 +183,7 @@ impl DecisionObserver {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TransactionId, Decision>> {
-        lock(&self.decisions)
-    }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock()
-}
-
-/// The transaction in a decision record's key.
-pub(crate) fn transaction_of(key: &[u8]) -> Result<TransactionId, Box<dyn std::error::Error>> {
-    let bits: [u8; 16] = key[1..].try_into()?;
-    Ok(TransactionId::from_u128(u128::from_be_bytes(bits))?)
-}
-
-/// A wrapper around one node's decision table that reports each applied decision to the observer.
-pub(crate) struct WatchedTable {
-    pub(crate) node: Arc<str>,
-    pub(crate) table: FailingTable,
-    pub(crate) decided: DecisionObserver,
-}
-
-impl Table for WatchedTable {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        self.table.get(key)
-    }
-
-    fn apply(&self, batch: Batch) -> Result<(), TableError> {
-        for (key, value) in batch.changes().filter(|(key, _)| key.first() == Some(&RECORD)) {
-            let Some(value) = value else {
-                self.decided.notes.count("decision_forgotten");
-                continue;
-            };
-            if let Err(error) = self.decided.apply(&self.node, key, value) {
-                let what = format!(
-                    "{} applied an unreadable decision with the key {key:02x?}: {error}",
-                    self.node
-                );
-                self.decided.notes.record_violation("unreadable", what);
-            }
-        }
-        self.table.apply(batch)
-    }
-
-    fn scan(&self, from: &[u8], until: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, TableError> {
-        self.table.scan(from, until, limit)
-    }
-
-    fn checkpoint(&self) -> Result<(), TableError> {
-        self.table.checkpoint()
+        self.decisions.lock()
     }
 }
 
@@ -207,6 +199,7 @@ mod tests {
     fn fixture() -> (DecisionObserver, TransactionId) {
         let observer = DecisionObserver::new(
             Notes::new(false),
+            Duration::ZERO,
             logs(&["c1"]),
             logs(&["p1"]).map(with_host_name).collect(),
         );
@@ -242,24 +235,6 @@ mod tests {
         violations.into_iter().map(|violation| violation.kind).collect()
     }
 
-    fn record(decision: Decision) -> Vec<u8> {
-        use unanimo_core::table::DecisionRecord;
-        let record = DecisionRecord {
-            decision,
-            request_hash: unanimo_core::RequestHash::NONE,
-            members: unanimo_core::Members::default(),
-            unacknowledged: unanimo_core::Members::default(),
-            decided_at: Timestamp::from_unix_ms(1),
-            recorded: Timestamp::default(),
-            results: Default::default(),
-        };
-        unanimo_proto::storage::encode_decision_record(&record)
-    }
-
-    fn key(transaction: TransactionId) -> Vec<u8> {
-        [&[RECORD], transaction.as_u128().to_be_bytes().as_slice()].concat()
-    }
-
     #[test]
     fn an_outcome_received_before_it_is_on_a_quorum_of_disks_is_a_violation() {
         let (mut observer, transaction) = fixture();
@@ -280,9 +255,7 @@ mod tests {
             let (observer, transaction) = fixture();
             observer.expect(transaction, vec!["p1".to_owned()]);
             write(&observer.journals["p1"], transaction, promised);
-            observer
-                .apply("c1", &key(transaction), &record(Decision::Commit))
-                .unwrap();
+            observer.apply("c1", transaction, Decision::Commit);
             let expected: &[&str] = if promised {
                 &[]
             } else {
@@ -313,12 +286,26 @@ mod tests {
     #[test]
     fn a_second_decision_is_a_violation() {
         let (observer, transaction) = fixture();
-        let key = key(transaction);
-        observer.apply("c1", &key, &record(Decision::Commit)).unwrap();
-        observer.apply("c2", &key, &record(Decision::Commit)).unwrap();
+        observer.apply("c1", transaction, Decision::Commit);
+        observer.apply("c2", transaction, Decision::Commit);
         assert_eq!(observer.notes.violations(), []);
         let abort = Decision::Abort(AbortReason::Requested);
-        observer.apply("c3", &key, &record(abort)).unwrap();
+        observer.apply("c3", transaction, abort);
         assert_eq!(observer.notes.violations()[0].kind, "two_decisions");
+    }
+
+    #[test]
+    fn a_commit_is_forgotten_only_after_its_members_have_applied_it() {
+        for is_applied in [true, false] {
+            let (observer, transaction) = fixture();
+            observer.expect(transaction, vec!["p1".to_owned()]);
+            observer.apply("c1", transaction, Decision::Commit);
+            if is_applied {
+                observer.note_visible("p1", transaction);
+            }
+            observer.forget(transaction);
+            let is_found = kinds(&observer).contains(&"forgotten_before_applied".to_owned());
+            assert_eq!(is_found, !is_applied);
+        }
     }
 }

@@ -1,22 +1,23 @@
 //! An internal test rig: the shipped coordinator, participant library and client, on a simulated network and
 //! simulated disks.
 //!
-//! The simulator in `testing/simulation` runs only the rules of `unanimo-core`, and the fault tests in
-//! `jepsen-style-tests` cannot repeat a run. This program lies between them. It runs the shipped drivers,
-//! with gRPC and Raft, on one thread, and a seed gives the same run byte for byte. It leaves out TLS, sled,
-//! changes of membership and real kernels.
+//! The tests of `unanimo-core` run only the rules, and the fault tests in `jepsen-style-tests` cannot repeat a
+//! run. This program lies between them. It runs the shipped drivers, with gRPC, the HTTP gateway and Raft, on
+//! one thread, and a seed gives the same run byte for byte. It leaves out TLS, sled, changes of membership and
+//! real kernels.
 //!
 //! A run goes through these modules:
 //!
 //! 1. `plan` draws the sizes, times and faults from the seed.
 //! 2. `run` starts the processes of `cluster` on the clocks, disks and network of `environment`, and injects
 //!    the faults. Participants without a data folder use the simulated `database`.
-//! 3. `decision_observer` checks each decision and each answer at the moment when it happens.
+//! 3. `decision_observer` and `retention_observer` check each decision, each answer and each step of cluster
+//!    time at the moment when it happens.
 //! 4. The faults stop, and `run_checker` compares the accounts and the `journals` with what initiators were
 //!    told.
 //!
-//! `notes` collects the trace and the violations. `batch` runs many seeds, and `mutants` runs them with
-//! planted bugs. `testing/full-stack/README.md` has the commands, the faults and the checks.
+//! `notes` collects the trace and the violations, and `batch` runs many seeds. `testing/full-stack/README.md`
+//! has the commands, the faults and the checks.
 
 mod batch;
 mod cluster;
@@ -25,9 +26,9 @@ mod decision_observer;
 mod draw;
 mod environment;
 mod journals;
-mod mutants;
 mod notes;
 mod plan;
+mod retention_observer;
 mod run;
 mod run_checker;
 
@@ -35,7 +36,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use unanimo_program::{LogFormat, log_to};
 
 use crate::environment::process_random;
@@ -67,34 +68,7 @@ enum Command {
         folder: Option<PathBuf>,
     },
     /// Run many seeds, each in its own process.
-    Seeds(Seeds),
-    /// Plant bugs, one at a time, and count the seeds needed to find each.
-    Mutants(mutants::MutantsArguments),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Seeds {
-    /// Number of seeds.
-    #[arg(long, default_value_t = 50)]
-    seeds: u64,
-    /// The first seed.
-    #[arg(long, default_value_t = 1)]
-    first: u64,
-    /// Number of parallel seeds.
-    #[arg(long, default_value_t = 1)]
-    jobs: usize,
-    /// Run each seed twice, and compare the traces.
-    #[arg(long)]
-    twice: bool,
-    /// Stop at the first seed with a violation.
-    #[arg(long)]
-    until_violation: bool,
-    /// Write the history and the evidence of each seed into a subfolder of this folder.
-    #[arg(long)]
-    folder: Option<PathBuf>,
-    /// Print the result as one line of JSON.
-    #[arg(long)]
-    json: bool,
+    Seeds(batch::Seeds),
 }
 
 fn main() -> ExitCode {
@@ -107,7 +81,6 @@ fn main() -> ExitCode {
     let result = match arguments.command {
         Command::Seed { seed, trace, folder } => run_and_print(seed, trace, folder.as_deref()),
         Command::Seeds(seeds) => batch::run(&seeds),
-        Command::Mutants(options) => mutants::test_mutants(&options),
     };
     result.unwrap_or_else(|error| {
         let _ = writeln!(io::stderr(), "unanimo-full-stack: {error}");

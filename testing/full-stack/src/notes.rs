@@ -33,7 +33,7 @@ struct NotesState {
     lines: u64,
     counters: BTreeMap<&'static str, u64>,
     violations: Vec<Violation>,
-    /// The current simulated time, for events that occur outside a simulated host.
+    /// The current simulated time.
     now: Duration,
 }
 
@@ -58,7 +58,7 @@ impl Notes {
 
     /// The time since the start of the run.
     pub(crate) fn now(&self) -> Duration {
-        turmoil::sim_elapsed().unwrap_or_else(|| self.lock().now)
+        self.lock().now
     }
 
     /// Adds a line to the trace.

@@ -3,11 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use unanimo_core::ParticipantId;
+
 use crate::draw::SeededRng;
+use crate::environment::clock::MAX_DRIFT_PPM;
 use crate::environment::failure::Part;
 
-/// A retention window short enough for most transactions to expire during a run.
-pub(crate) const SHORT_WINDOW_SECONDS: u64 = 8;
+/// The cluster's name.
+pub(crate) const CLUSTER: &str = "simulated";
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The name of the participant on this host.
+pub(crate) fn named(host: &str) -> ParticipantId {
+    match ParticipantId::new(host) {
+        Ok(name) => name,
+        Err(error) => unreachable!("host name is not a valid participant name: {error}"),
+    }
+}
 
 /// The parameters of a run, all drawn from its seed.
 #[derive(Clone, Debug)]
@@ -23,6 +36,10 @@ pub(crate) struct Plan {
     pub(crate) balance: i64,
     /// Maximum pause of an initiator between transactions.
     pub(crate) think: Duration,
+    /// The step of the simulation. Messages arrive and faults strike only between steps, so a short one reaches
+    /// more states. But each step polls every host and link, which takes nearly half of a run's time at a
+    /// millisecond.
+    pub(crate) tick: Duration,
     /// Range of the network latency.
     pub(crate) latency: (Duration, Duration),
     /// Delay before each group commit, at coordinators and at participants.
@@ -32,6 +49,12 @@ pub(crate) struct Plan {
     pub(crate) heartbeat_ms: u64,
     pub(crate) snapshot_every_entries: u64,
     pub(crate) keep_entries: u64,
+    /// The limit of the transactions in flight at each process, if it is low enough to be reached (R14).
+    pub(crate) in_flight: Option<usize>,
+    /// The drift of the machines' clocks, in parts per million.
+    pub(crate) drift_ppm: BTreeMap<String, i64>,
+    /// Whether wall clocks that have jumped stay wrong after the faults.
+    pub(crate) clocks_stay_wrong: bool,
     /// The retention window.
     pub(crate) window: Duration,
     /// The voting timeout.
@@ -83,19 +106,25 @@ pub(crate) enum Fault {
     Held(String, String),
     /// Increases the maximum latency.
     SlowNetwork { most_ms: u64 },
-    /// Shifts the wall clock of a host.
+    /// Makes the wall clock of a host wrong by this much.
     ClockJump { host: String, by_ms: i64 },
+    /// Leaves too little space on the disk of a coordinator.
+    LowDisk(String),
+    /// An operator asks the leader to hand over to this node.
+    LeaderTransfer(u64),
 }
 
 impl Fault {
     /// The kinds of faults that a set of runs has to cover.
-    pub(crate) const KINDS: [&str; 11] = [
+    pub(crate) const KINDS: [&str; 13] = [
         "clock_jump",
         "cut",
         "failed_sync",
         "held",
         "isolated",
         "kill",
+        "leader_transfer",
+        "low_disk",
         "one_way",
         "power_cut",
         "power_loss",
@@ -117,6 +146,8 @@ impl Fault {
             Self::Held(..) => "held",
             Self::SlowNetwork { .. } => "slow_network",
             Self::ClockJump { .. } => "clock_jump",
+            Self::LowDisk(_) => "low_disk",
+            Self::LeaderTransfer(_) => "leader_transfer",
         }
     }
 }
@@ -143,6 +174,8 @@ impl Fault {
             | Self::Cut(..)
             | Self::OneWay(..)
             | Self::Held(..)
+            | Self::LowDisk(_)
+            | Self::LeaderTransfer(_)
             | Self::SlowNetwork { .. } => {}
         }
         self
@@ -166,20 +199,27 @@ impl Plan {
             accounts: rng.between(1, 4),
             balance: rng.between(20, 200) as i64,
             think: milliseconds(*rng.pick(&[10, 40, 150])),
+            tick: milliseconds(*rng.pick(&[1, 2, 3, 3])),
             latency: (milliseconds(1), milliseconds(slowest)),
             disk_pause: (milliseconds(rng.between(0, 12)), milliseconds(rng.between(0, 12))),
             service_pause: milliseconds(rng.between(0, 5)),
             heartbeat_ms,
             snapshot_every_entries: *rng.pick(&[20, 60, 1000]),
             keep_entries: *rng.pick(&[5, 30, 500]),
-            window: Duration::from_secs(*rng.pick(&[86_400, 86_400, SHORT_WINDOW_SECONDS])),
+            in_flight: rng.with_probability(20).then(|| rng.between(1, 2) as usize),
+            drift_ppm: BTreeMap::new(),
+            clocks_stay_wrong: rng.with_probability(50),
+            window: match rng.with_probability(50) {
+                true => Duration::from_secs(rng.between(2, 4)),
+                false => DAY,
+            },
             voting: milliseconds(rng.between(200, 3_000)),
             fault_phase: milliseconds(rng.between(4_000, 10_000)),
             faults: Vec::new(),
             marker_sync_fails_on: None,
             power_loss_at_end: rng.with_probability(50),
         };
-        if plan.window.as_secs() == SHORT_WINDOW_SECONDS {
+        if plan.window_passes() {
             // Long enough for transactions to expire during the faults.
             plan.fault_phase += plan.window;
         }
@@ -187,6 +227,14 @@ impl Plan {
         for name in plan.participant_hosts() {
             if rng.with_probability(30) {
                 plan.shared.insert(name, rng.between(2, 3) as usize);
+            }
+        }
+        let mut rng = SeededRng::new(seed, "drift");
+        if rng.with_probability(50) {
+            for name in [plan.coordinator_hosts(), plan.process_hosts()].concat() {
+                let most = u64::from(MAX_DRIFT_PPM);
+                plan.drift_ppm
+                    .insert(name, rng.between(0, 2 * most) as i64 - most as i64);
             }
         }
         plan.faults = plan.draw_faults();
@@ -227,15 +275,9 @@ impl Plan {
         (1..=self.initiators).map(|number| format!("i{number}")).collect()
     }
 
-    /// The shortest time for which the nodes retain a transaction: the window minus the sum of all forward
-    /// clock jumps. That sum bounds the error of cluster time, which is never ahead of a majority's clocks.
-    pub(crate) fn min_retention(&self) -> Duration {
-        let ahead = |planned: &ScheduledFault| match planned.fault {
-            Fault::ClockJump { by_ms, .. } => u64::try_from(by_ms).unwrap_or_default(),
-            _ => 0,
-        };
-        let ahead: u64 = self.faults.iter().map(ahead).sum();
-        self.window.saturating_sub(Duration::from_millis(ahead))
+    /// Whether the retention window is short enough to pass several times during the run.
+    pub(crate) fn window_passes(&self) -> bool {
+        self.window < DAY
     }
 
     fn draw_faults(&self) -> Vec<ScheduledFault> {
@@ -256,14 +298,16 @@ impl Plan {
         for _ in 0..most {
             let at = rng.between(first, self.fault_phase.as_millis() as u64 - 500);
             let kind = *rng.pick(&kinds);
+            let lasting_ms = match rng.between(0, 9) {
+                // Half of the faults are shorter than an election.
+                0..5 => rng.between(5, 300),
+                // A member may be away for longer than the cluster retains its transactions.
+                5..7 if self.window_passes() => rng.between(1, 2) * self.window.as_millis() as u64 + 1_000,
+                _ => rng.between(300, 2_500),
+            };
             faults.push(ScheduledFault {
                 at: Duration::from_millis(at),
-                // Half of the faults are shorter than an election.
-                lasting: Duration::from_millis(if rng.with_probability(50) {
-                    rng.between(5, 300)
-                } else {
-                    rng.between(300, 2_500)
-                }),
+                lasting: Duration::from_millis(lasting_ms),
                 fault: self.draw_fault(kind, &mut rng),
             });
         }
@@ -324,14 +368,15 @@ impl Plan {
                 most_ms: rng.between(50, 400),
             },
             "clock_jump" => {
-                // A clock that is ahead by more than the retention window would move the watermark past all
-                // new ids.
-                let short = self.window.as_secs() == SHORT_WINDOW_SECONDS;
-                let farthest = if short { 2_000 } else { 300_000 };
+                // A majority of the nodes that is behind by more than ten minutes refuses all new ids.
+                let is_participant = host.starts_with('p');
+                let farthest = *rng.pick(&[2_000, if is_participant { 86_400_000 } else { 300_000 }]);
                 let far = rng.between(100, farthest) as i64;
                 let by_ms = if rng.with_probability(50) { far } else { -far };
                 Fault::ClockJump { host, by_ms }
             }
+            "low_disk" => Fault::LowDisk(rng.pick(&coordinators).clone()),
+            "leader_transfer" => Fault::LeaderTransfer(rng.between(1, self.coordinators)),
             other => unreachable!("unknown fault kind {other}"),
         }
     }

@@ -13,20 +13,21 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::testbed::Testbed;
-use crate::cluster::hosts::{coordinate, participate};
-use crate::cluster::initiator::{Initiator, Signals};
+use crate::cluster::hosts::run_process;
+use crate::cluster::key_ledger::KeyLedger;
 use crate::cluster::ledger::Ledger;
-use crate::cluster::status::observe;
+use crate::cluster::operator::{Leadership, observe};
+use crate::cluster::workload::{Signals, work};
 use crate::decision_observer::DecisionObserver;
 use crate::environment::process_clock;
 use crate::notes::{Notes, Violation};
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan, ScheduledFault};
 use crate::run_checker::{OpenItems, RunChecker};
 
 /// Simulated time limit for resolving everything after the faults. It covers an election, the backoff of all
 /// retries, and the keepalive timeout. Most runs need far less.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Real-time limit of one simulated millisecond, which detects a busy loop.
+/// Real-time limit of one tick, which detects a busy loop.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Panics of this process, which runs a single simulation on one thread.
@@ -95,44 +96,37 @@ impl Run {
         let journal = |name: &String| machines[name].journal.clone();
         let decided = DecisionObserver::new(
             notes.clone(),
+            plan.window,
             plan.coordinator_hosts().iter().map(journal),
             plan.participant_hosts()
                 .into_iter()
                 .map(|name| (name.clone(), machines[&name].promises()))
                 .collect(),
         );
-        for name in plan.coordinator_hosts() {
-            let machine = machines[&name].clone();
-            let (plan, decided) = (Arc::clone(&plan), decided.clone());
-            sim.host(name, move || {
-                coordinate(machine.clone(), Arc::clone(&plan), decided.clone())
-            });
-        }
-        for name in plan.process_hosts() {
-            let machine = machines[&name].clone();
-            let (plan, decided) = (Arc::clone(&plan), decided.clone());
-            sim.host(name, move || {
-                participate(machine.clone(), Arc::clone(&plan), decided.clone())
-            });
-        }
         let (ledger, signals) = (Ledger::new(decided.clone()), Signals::default());
-        for name in plan.initiator_hosts() {
-            let initiator = Initiator {
-                name: name.clone(),
-                plan: Arc::clone(&plan),
-                ledger: ledger.clone(),
-                notes: notes.clone(),
-                signals: signals.clone(),
-            };
-            sim.client(name, initiator.work());
+        let keys = KeyLedger::new(ledger.clone());
+        for (name, machine) in machines.clone() {
+            let (plan, keys) = (Arc::clone(&plan), keys.clone());
+            sim.host(name, move || {
+                run_process(machine.clone(), Arc::clone(&plan), keys.clone())
+            });
         }
-        let leader = Arc::new(AtomicU64::new(1));
+        for name in plan.initiator_hosts() {
+            sim.client(
+                name.clone(),
+                work(name, Arc::clone(&plan), keys.clone(), signals.clone()),
+            );
+        }
+        let leadership = Arc::new(Leadership {
+            known: 1.into(),
+            wanted: 0.into(),
+        });
         sim.client(
             "o",
-            observe(Arc::clone(&plan), notes.clone(), Arc::clone(&leader)),
+            observe(Arc::clone(&plan), notes.clone(), Arc::clone(&leadership)),
         );
         Ok(Self {
-            testbed: Testbed::new(Arc::clone(&plan), notes.clone(), sim, machines, leader),
+            testbed: Testbed::new(Arc::clone(&plan), notes.clone(), sim, machines, leadership),
             plan,
             notes,
             ledger,
@@ -150,7 +144,12 @@ impl Run {
                 .front()
                 .is_some_and(|planned| planned.at <= self.testbed.elapsed())
             {
-                if let Some(planned) = planned.pop_front() {
+                // A cluster takes its first time from the wall clocks, so an operator has to start it with right
+                // ones.
+                let is_allowed = |planned: &ScheduledFault| {
+                    !matches!(planned.fault, Fault::ClockJump { .. }) || self.decided.retention().has_time()
+                };
+                if let Some(planned) = planned.pop_front().filter(is_allowed) {
                     number += 1;
                     self.testbed.inject(number, planned.fault, planned.lasting);
                 }
@@ -179,7 +178,7 @@ impl Run {
         }
     }
 
-    /// Simulates one millisecond. False if the run cannot continue.
+    /// Simulates one tick. False if the run cannot continue.
     fn step(&mut self) -> bool {
         self.notes.set_now(self.testbed.elapsed());
         process_clock::set_elapsed(self.testbed.elapsed());

@@ -14,7 +14,8 @@ use crate::cluster::history::Answer;
 use crate::cluster::history::{Evidence, ParticipantState};
 use crate::cluster::ledger::{Ledger, RequestedTransaction};
 use crate::cluster::machine::Machine;
-use crate::decision_observer::{DecisionObserver, transaction_of};
+use crate::cluster::watched_table::{HORIZON, binding_in, transaction_of};
+use crate::decision_observer::DecisionObserver;
 use crate::environment::clock::EPOCH;
 use crate::journals::Promises;
 use crate::notes::Notes;
@@ -47,9 +48,6 @@ impl fmt::Display for OpenItems {
         f.write_str(&self.0.join("; "))
     }
 }
-
-/// The key of the horizon (cluster time and watermark) in a node's table; defined by the coordinator.
-const HORIZON: &[u8] = b"h";
 
 /// The participants that have applied each transaction.
 type Effects = BTreeMap<TransactionId, BTreeSet<String>>;
@@ -198,8 +196,7 @@ impl RunChecker<'_> {
                     continue;
                 }
                 let branches = requested.get(transaction).map(|requested| &requested.branches);
-                let changes = branches
-                    .and_then(|branches| branches.get(&crate::cluster::initiator::named(&machine.name)));
+                let changes = branches.and_then(|branches| branches.get(&crate::plan::named(&machine.name)));
                 for (account, by) in changes.iter().flat_map(|changes| &changes.0) {
                     *expected.entry(*account).or_default() += by;
                 }
@@ -241,7 +238,7 @@ impl RunChecker<'_> {
             participants,
             outcomes,
             at_unix_ms: (EPOCH + self.notes.now()).as_millis() as u64,
-            retention_ms: self.plan.min_retention().as_millis() as u64,
+            retention_ms: self.plan.window.as_millis() as u64,
             panics: panics.map(|found| found.what).collect(),
         };
         std::fs::create_dir_all(folder)?;
@@ -367,14 +364,13 @@ fn collect_evidence(
     })
 }
 
-/// Moves every binding under its idempotency key. A node stores it there or in its `t` entry, depending on the
-/// cluster's level when the node wrote it.
+/// Moves every binding under its idempotency key, because nodes may store the same one in different ways.
 fn bindings_by_key(stored: Vec<Entry>) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (key, mut value) in stored {
-        if key.starts_with(b"t") && !value.is_empty() {
-            let binding = [&[0x0A, 16], &key[1..17], &std::mem::take(&mut value)[..]].concat();
-            entries.push(([b"k", &key[17..]].concat(), binding));
+        if let Some((bound, binding)) = binding_in(&key, &value).filter(|_| key.starts_with(b"t")) {
+            entries.push(([b"k", bound].concat(), binding));
+            value.clear();
         }
         entries.push((key, value));
     }
@@ -390,9 +386,9 @@ mod tests {
 
     use super::*;
     use crate::cluster::bank::Changes;
-    use crate::cluster::initiator::named;
     use crate::environment::disk::WatchedDisk;
     use crate::environment::failure::{Failure, Part};
+    use crate::plan::named;
 
     /// Two banks and a transfer of 5 from p1 to p2, with an outcome chosen by the test.
     struct Case {
@@ -415,7 +411,7 @@ mod tests {
             let file = log.create("log").unwrap();
             file.write_at(&transaction.as_u128().to_be_bytes(), 0).unwrap();
             file.sync_data().unwrap();
-            let decided = DecisionObserver::new(notes.clone(), [log], BTreeMap::new());
+            let decided = DecisionObserver::new(notes.clone(), plan.window, [log], BTreeMap::new());
             let ledger = Ledger::new(decided.clone());
             let change = |host: &str, by| (named(host), Changes(BTreeMap::from([(0, by)])));
             let branches = BTreeMap::from([change("p1", -5), change("p2", 5)]);

@@ -7,12 +7,13 @@
 //! run detects duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use unanimo_core::participant::must_apply;
-use unanimo_core::{Output, Timestamp};
+use unanimo_core::{Output, ParticipantId, Reason, Timestamp};
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 use unanimo_table::{Batch, MemoryTable, Table, TableError};
 
@@ -27,14 +28,31 @@ const APPLIED: &str = "applied/";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes(pub(crate) BTreeMap<u64, i64>);
 
+/// A request: the operation of each member.
+pub(crate) type Branches = BTreeMap<ParticipantId, Changes>;
+
+impl fmt::Display for Changes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (account, by)) in self.0.iter().enumerate() {
+            write!(f, "{}{account}:{by}", if index == 0 { "" } else { " " })?;
+        }
+        Ok(())
+    }
+}
+
+/// The No that a bank gives in some transactions for no reason of its own, so that keys need further attempts.
+pub(crate) fn accident(transaction: TransactionId) -> Option<Preparation> {
+    match transaction.as_u128() % 101 {
+        0..5 => Some(Reason::busy("the account is locked").into()),
+        5..7 => Some(Reason::failed("the bank has a defect").into()),
+        _ => None,
+    }
+}
+
 impl Changes {
+    /// A JSON string, so that the client and the gateway send the same bytes.
     pub(crate) fn encode(&self) -> Bytes {
-        let words: Vec<String> = self
-            .0
-            .iter()
-            .map(|(account, by)| format!("{account}:{by}"))
-            .collect();
-        words.join(" ").into()
+        format!("\"{self}\"").into()
     }
 
     /// The result of a one-shot branch with these changes. Half of the transactions have results.
@@ -53,7 +71,7 @@ impl Changes {
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(bytes).ok()?;
+        let text = std::str::from_utf8(bytes).ok()?.trim_matches('"');
         let change = |word: &str| {
             let (account, by) = word.split_once(':')?;
             Some((account.parse().ok()?, by.parse().ok()?))
@@ -278,6 +296,9 @@ impl ResourceManager for Bank {
             self.trace(transaction, "only reads");
             return Ok(Preparation::ReadOnly);
         }
+        if let Some(no) = accident(transaction) {
+            return Ok(no);
+        }
         let mut shared = self.lock();
         if !self.covers(&shared, &changes)? {
             drop(shared);
@@ -346,7 +367,7 @@ impl ResourceManager for Bank {
             // Only a decision may release a branch with a durable Prepared record (R3). The bank knows of
             // that record only for restored branches, so it checks only those: a new branch may also be
             // released because its deadline has passed.
-            self.decided.check_received(&self.name, transaction, false);
+            self.decided.check_released(&self.name, transaction);
         }
         self.simulate_work().await;
         if self.store.is_applied(transaction).map_err(resource_error)? {

@@ -273,10 +273,7 @@ mod tests {
     fn a_call_and_its_answer_are_two_lines_of_one_process() {
         let history = History::default();
         let transaction = TransactionId::new(Timestamp::from_unix_ms(1), 1);
-        let branches = BTreeMap::from([(
-            crate::cluster::initiator::named("p1"),
-            Changes(BTreeMap::from([(0, -5)])),
-        )]);
+        let branches = BTreeMap::from([(crate::plan::named("p1"), Changes(BTreeMap::from([(0, -5)])))]);
         let invoked = history.invoke(Duration::from_nanos(1), transaction, &branches);
         history.complete(
             Duration::from_nanos(2),

@@ -11,16 +11,15 @@ use unanimo_journal::Options as JournalOptions;
 use unanimo_participant::{DiskExecutor, Participant, ParticipantOptions, Parts as ParticipantParts};
 
 use super::bank::Bank;
+use super::key_ledger::KeyLedger;
 use super::machine::Machine;
 use super::teller;
+use super::watched_table::WatchedTable;
 use crate::database::Session;
-use crate::decision_observer::{DecisionObserver, WatchedTable};
+use crate::decision_observer::DecisionObserver;
 use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address, listen};
-use crate::plan::Plan;
-
-/// The cluster's name.
-pub(crate) const CLUSTER: &str = "simulated";
+use crate::plan::{CLUSTER, Plan};
 
 /// The smallest segment of the Raft log that fits the largest record, in bytes.
 const LOG_SEGMENT_BYTES: u64 = 2_359_296;
@@ -30,16 +29,18 @@ const JOURNAL_SEGMENT_BYTES: u64 = 16 * 1024;
 
 type AnyError = Box<dyn Error>;
 
-/// Runs a coordinator node until it exits or fails.
-pub(crate) async fn coordinate(
-    machine: Machine,
-    plan: Arc<Plan>,
-    decided: DecisionObserver,
-) -> Result<(), AnyError> {
+/// Runs the process of a machine until it exits or fails.
+pub(crate) async fn run_process(machine: Machine, plan: Arc<Plan>, keys: KeyLedger) -> Result<(), AnyError> {
+    let decided = keys.ledger().decided().clone();
     let notes = decided.notes();
     let (run, rng) = machine.start_run();
     notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match run_coordinator(&machine, &plan, decided, rng).await {
+    machine.clock.drift_monotonic(plan.tick, notes.clone());
+    let ended = match machine.is_node() {
+        true => run_coordinator(&machine, &plan, keys, rng).await,
+        false => run_participant(&machine, run, &plan, rng, decided).await,
+    };
+    let ended = match ended {
         Ok(()) => "process stopped without an error".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -51,7 +52,7 @@ pub(crate) async fn coordinate(
 async fn run_coordinator(
     machine: &Machine,
     plan: &Plan,
-    decided: DecisionObserver,
+    keys: KeyLedger,
     rng: SeededRng,
 ) -> Result<(), AnyError> {
     let mut log_options = JournalOptions::new("raft log");
@@ -65,7 +66,7 @@ async fn run_coordinator(
         table: Arc::new(WatchedTable {
             node: Arc::clone(&machine.name),
             table: machine.table.clone(),
-            decided,
+            keys,
         }),
         rebuilt: Box::new(|| Ok(())),
         connector: Arc::new(SimulatedConnector),
@@ -82,7 +83,7 @@ async fn run_coordinator(
 fn config(host: &str, plan: &Plan) -> Result<Config, AnyError> {
     let node = host.trim_start_matches('c');
     let mut text = format!(
-        "cluster = \"{CLUSTER}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"simulated\"\nallow_plain_text = true\n",
+        "cluster = \"{CLUSTER}\"\nnode = {node}\nlisten = \"{}\"\ndata = \"{host}\"\nallow_plain_text = true\n",
         address(host)
     );
     for peer in plan.coordinator_hosts() {
@@ -98,25 +99,10 @@ fn config(host: &str, plan: &Plan) -> Result<Config, AnyError> {
         plan.keep_entries,
     );
     text += &format!("[retention]\nwindow_seconds = {}\n", plan.window.as_secs());
+    if let Some(limit) = plan.in_flight {
+        text += &format!("[limits]\nin_flight = {limit}\ncompleting = {limit}\n");
+    }
     Ok(Config::parse(&text, Path::new("simulated.toml"))?)
-}
-
-/// Runs a participant until it exits or fails.
-pub(crate) async fn participate(
-    machine: Machine,
-    plan: Arc<Plan>,
-    decided: DecisionObserver,
-) -> Result<(), AnyError> {
-    let notes = decided.notes();
-    let (run, rng) = machine.start_run();
-    notes.trace(&machine.name, format!("starts, run {run}"));
-    let ended = match run_participant(&machine, run, &plan, rng, decided).await {
-        Ok(()) => "process stopped without an error".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    notes.trace(&machine.name, format!("stopped: {ended}"));
-    machine.end_run(ended);
-    Ok(())
 }
 
 async fn run_participant(
@@ -138,6 +124,7 @@ async fn run_participant(
         members: 8,
         ..Limits::default()
     };
+    options.in_flight = plan.in_flight.map_or(options.in_flight, |limit| 2 * limit);
     options.redo_bytes = 1024;
     options.allow_plain_text = true;
     options.segment_bytes = JOURNAL_SEGMENT_BYTES;

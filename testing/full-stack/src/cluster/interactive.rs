@@ -2,29 +2,36 @@
 //!
 //! The application splits each bank's change into several operations and calls, so that a call that joins
 //! twice, or a branch that has lost a call, leaves a wrong balance. Or it calls only the first bank, and
-//! each bank calls the next.
+//! each bank calls the next. With the client library, the client judges the replies of the banks. Over HTTP the
+//! application numbers its calls itself, and hands the replies to the gateway.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::transport::Channel;
-use tower::{ServiceExt as _, service_fn};
+use tower::{BoxError, ServiceExt as _, service_fn};
 use unanimo_client::{Client, CommitError, InteractiveTransaction};
+use unanimo_core::{IdempotencyKey, Vote};
+use unanimo_proto::{BRANCH_KEY, CALL_KEY, CONTEXT_KEY};
 use unanimo_transport::Connector as _;
 
-use super::bank::Changes;
+use super::api::{Api, of_keyed, of_submit_error};
+use super::bank::{Branches, Changes};
+use super::gateway::{CallReport, Gateway};
 use super::history::Answer;
-use super::initiator::{Branches, Initiator, answer_of};
+use super::initiator::Initiator;
+use super::reply::{Outcome, Reply};
 use super::teller::{self, ONWARD, OPERATION};
 use crate::draw::SeededRng;
 use crate::environment::network::{SimulatedConnector, address};
 
 /// How often the application makes a call that has failed without effect.
 const ATTEMPTS: usize = 3;
+/// The time for the calls of one attempt under a key.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Share of the transactions that are a chain of nested calls, in percent.
 const NESTED: u64 = 30;
 
@@ -38,63 +45,141 @@ enum Repetition {
     LateCopy(Channel, Duration),
 }
 
-/// Runs a transfer with these changes, and records it in the ledger.
-pub(super) async fn transact(
+/// The transaction that calls to the banks belong to.
+enum Caller<'a> {
+    Client(&'a InteractiveTransaction),
+    Http {
+        context: &'a str,
+        calls: &'a mut Vec<CallReport>,
+    },
+}
+
+/// Runs a new transfer, and records it in the ledger.
+pub(super) async fn transact(initiator: &Initiator, rng: &mut SeededRng) -> Answer {
+    let branches = initiator.generate_transfer(rng);
+    let limit = Duration::from_millis(*rng.pick(&[300, 1_500, 3_000]));
+    let (answer, counter) = match initiator.api(rng) {
+        Api::Client(client) => (
+            with_client(initiator, client, rng, &branches, limit).await,
+            "interactive_committed",
+        ),
+        Api::Gateway(gateway) => (
+            over_http(initiator, gateway, rng, &branches, limit).await,
+            "http_interactive_committed",
+        ),
+    };
+    let answer = answer.unwrap_or_else(|| Answer::Refused("no node has begun a transaction".to_owned()));
+    match &answer {
+        Answer::Committed => initiator.notes.count(counter),
+        Answer::Aborted(reason) if reason.contains("receipt") => initiator.notes.count("receipt_refused"),
+        Answer::Aborted(_) | Answer::Refused(_) | Answer::Unknown(_) => {}
+    }
+    answer
+}
+
+async fn with_client(
     initiator: &Initiator,
     client: &Client,
     rng: &mut SeededRng,
     branches: &Branches,
-) {
-    let Initiator {
-        name, ledger, notes, ..
-    } = initiator;
-    let limit = Duration::from_millis(*rng.pick(&[300, 1_500, 3_000]));
-    let Ok(transaction) = client.begin(limit).await else {
-        return;
-    };
+    limit: Duration,
+) -> Option<Answer> {
+    let Initiator { name, ledger, .. } = initiator;
+    let transaction = client.begin(limit).await.ok()?;
     let id = transaction.transaction();
     let invoked = ledger.submit(name, id, branches);
-    let called = timeout(limit, call_banks(initiator, &transaction, rng, branches)).await;
+    let called = timeout(
+        limit,
+        call_banks(initiator, Caller::Client(&transaction), rng, branches),
+    )
+    .await;
     let answer = match called.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(()) => commit(client, transaction, limit).await,
         // Without a Commit the transaction has no effect, even if the abort fails.
         Err(error) => match transaction.abort(limit).await {
-            Ok(decision) => answer_of(decision),
+            Ok(decision) => Outcome::of(id, &decision).answer(),
             Err(_) => Answer::Refused(error.to_string()),
         },
     };
-    match &answer {
-        Answer::Committed => notes.count("interactive_committed"),
-        Answer::Aborted(reason) if reason.contains("receipt") => notes.count("receipt_refused"),
-        Answer::Aborted(_) | Answer::Refused(_) | Answer::Unknown(_) => {}
-    }
-    ledger.complete(name, id, &invoked, answer);
+    ledger.complete(name, id, &invoked, answer.clone());
+    Some(answer)
 }
 
 /// Commits, and asks once more if the outcome is unknown.
 async fn commit(client: &Client, transaction: InteractiveTransaction, limit: Duration) -> Answer {
+    let id = transaction.transaction();
+    let decided = |decision| Outcome::of(id, &decision).answer();
     let unknown = |error: CommitError| Answer::Unknown(error.to_string());
     match transaction.commit(limit).await {
-        Ok(decision) => answer_of(decision),
-        Err(CommitError::Unknown {
-            transaction,
-            participants,
-            ..
-        }) => {
-            let retried = client.commit(transaction, &participants, limit).await;
-            retried.map_or_else(unknown, answer_of)
+        Ok(decision) => decided(decision),
+        Err(CommitError::Unknown { participants, .. }) => {
+            let retried = client.commit(id, &participants, limit).await;
+            retried.map_or_else(unknown, decided)
         }
         Err(error) if error.is_definite() => Answer::Refused(error.to_string()),
         Err(error) => unknown(error),
     }
 }
 
-async fn call_banks(
+/// The application commits once each operation has had a successful call. It is up to the gateway to know that
+/// an earlier call without a reply forbids that.
+async fn over_http(
     initiator: &Initiator,
-    transaction: &InteractiveTransaction,
+    gateway: &Gateway,
     rng: &mut SeededRng,
     branches: &Branches,
-) -> Result<(), Box<dyn Error>> {
+    limit: Duration,
+) -> Option<Answer> {
+    let Initiator { name, ledger, .. } = initiator;
+    let (id, context) = gateway.begin(limit).await?;
+    let (invoked, mut calls) = (ledger.submit(name, id, branches), Vec::new());
+    let caller = Caller::Http {
+        context: &context,
+        calls: &mut calls,
+    };
+    let verb = match timeout(limit, call_banks(initiator, caller, rng, branches)).await {
+        Ok(Ok(())) => "commit",
+        Ok(Err(_)) | Err(_) => "abort",
+    };
+    let answer = gateway.end(id, verb, &calls, limit).await.answer();
+    ledger.complete(name, id, &invoked, answer.clone());
+    Some(answer)
+}
+
+/// Runs attempts of a transfer under a key, and enters each into the ledger.
+pub(super) async fn run_under_key(
+    initiator: &Initiator,
+    key: &IdempotencyKey,
+    branches: &Branches,
+    seed: u64,
+    limit: Duration,
+) -> Reply {
+    let transaction = initiator.client.transaction(key.as_str()).timeout(limit);
+    let outcome = transaction.interact(async |attempt| {
+        let id = attempt.transaction();
+        initiator.ledger.submit(&initiator.name, id, branches);
+        let mut rng = SeededRng::new(seed, &id.to_string());
+        let called = call_banks(initiator, Caller::Client(attempt), &mut rng, branches);
+        // The client would wait for a hanging call until the time of all attempts is nearly up.
+        match timeout(ATTEMPT_TIMEOUT, called).await {
+            Ok(called) => called.map(|()| Vote::Yes),
+            Err(_) => Ok(Vote::busy("a bank does not answer")),
+        }
+    });
+    match outcome.await {
+        // An attempt that fails in its calls is not bound to the key, and its abort may not be recorded.
+        Ok(unanimo_client::Outcome::Failed(failure)) => Reply::Refused(failure.message),
+        Ok(outcome) => of_keyed(outcome),
+        Err(error) => of_submit_error(error),
+    }
+}
+
+async fn call_banks(
+    initiator: &Initiator,
+    mut caller: Caller<'_>,
+    rng: &mut SeededRng,
+    branches: &Branches,
+) -> Result<(), BoxError> {
     let direct = if rng.with_probability(NESTED) {
         1
     } else {
@@ -119,7 +204,7 @@ async fn call_banks(
             for operation in operations {
                 headers.append(OPERATION, HeaderValue::from_maybe_shared(operation.encode())?);
             }
-            call(transaction, (process, &processes), &headers, rng).await?;
+            call(&mut caller, (process, &processes), &headers, rng).await?;
         }
     }
     // Leaves time for restarts and late copies.
@@ -141,11 +226,11 @@ fn split(changes: &Changes, parts: u64) -> Vec<Changes> {
 
 /// Calls one of a participant's processes, and retries as long as the client allows the transaction to go on.
 async fn call(
-    transaction: &InteractiveTransaction,
+    caller: &mut Caller<'_>,
     (process, processes): (&Channel, &[Channel]),
     headers: &HeaderMap,
     rng: &mut SeededRng,
-) -> Result<(), Box<dyn Error>> {
+) -> Result<(), BoxError> {
     for _ in 0..ATTEMPTS {
         let other = rng.pick(processes).clone();
         let repetition = match rng.between(0, 99) {
@@ -153,16 +238,40 @@ async fn call(
             5..35 => Repetition::LateCopy(other, Duration::from_millis(*rng.pick(&[1, 10, 40, 900]))),
             _ => Repetition::None,
         };
-        let proxy = service_fn(|request| forward(request, process.clone(), repetition.clone()));
-        let reply = transaction
-            .channel(proxy)
-            .oneshot(teller::request(headers.clone()))
-            .await;
-        if reply.is_ok_and(|reply| reply.status().is_success()) {
+        let mut request = teller::request(headers.clone());
+        let has_succeeded = match caller {
+            Caller::Client(transaction) => {
+                let proxy = service_fn(|request| forward(request, process.clone(), repetition.clone()));
+                let reply = transaction.channel(proxy).oneshot(request).await;
+                let has_succeeded = reply.is_ok_and(|reply| reply.status().is_success());
+                if let Some(doom) = transaction.doom().filter(|_| !has_succeeded) {
+                    return Err(doom.into());
+                }
+                has_succeeded
+            }
+            Caller::Http { context, calls } => {
+                // Listed before it is sent, because the application may stop waiting for it.
+                let report = calls.len();
+                calls.push(CallReport::default());
+                request.headers_mut().insert(CONTEXT_KEY, context.parse()?);
+                request.headers_mut().insert(CALL_KEY, calls.len().into());
+                let Ok(reply) = forward(request, process.clone(), repetition).await else {
+                    continue;
+                };
+                let branch = reply
+                    .headers()
+                    .get(BRANCH_KEY)
+                    .map(HeaderValue::to_str)
+                    .transpose()?;
+                calls[report] = CallReport {
+                    status: Some(reply.status().as_u16()),
+                    branch: branch.map(ToOwned::to_owned),
+                };
+                reply.status().is_success()
+            }
+        };
+        if has_succeeded {
             return Ok(());
-        }
-        if let Some(doom) = transaction.doom() {
-            return Err(doom.into());
         }
     }
     Err("the participant takes no calls".into())

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use unanimo_core::{ParticipantId, TransactionId};
+use unanimo_core::{Decision, TransactionId};
 
-use super::bank::Changes;
+use super::bank::Branches;
 use super::history::{Answer, History, Invocation};
+use super::reply::Outcome;
 use crate::decision_observer::DecisionObserver;
 use crate::notes::Notes;
 
@@ -23,7 +24,7 @@ pub(crate) struct Ledger {
 
 #[derive(Clone, Debug)]
 pub(crate) struct RequestedTransaction {
-    pub(crate) branches: BTreeMap<ParticipantId, Changes>,
+    pub(crate) branches: Branches,
     /// Number of submissions.
     pub(crate) submitted: u64,
     pub(crate) answers: Vec<Answer>,
@@ -39,13 +40,17 @@ impl Ledger {
         }
     }
 
+    pub(super) fn decided(&self) -> &DecisionObserver {
+        &self.decided
+    }
+
+    /// The request of a transaction.
+    pub(super) fn branches(&self, transaction: TransactionId) -> Option<Branches> {
+        Some(self.lock().get(&transaction)?.branches.clone())
+    }
+
     /// Records a submission.
-    pub(crate) fn submit(
-        &self,
-        host: &str,
-        transaction: TransactionId,
-        branches: &BTreeMap<ParticipantId, Changes>,
-    ) -> Invocation {
+    pub(crate) fn submit(&self, host: &str, transaction: TransactionId, branches: &Branches) -> Invocation {
         let mut requested = self.lock();
         let entry = requested
             .entry(transaction)
@@ -71,21 +76,29 @@ impl Ledger {
     }
 
     /// Checks where the answer to a commit says that it can be read.
-    pub(crate) fn check_visible(&self, answer: &unanimo_client::Answer) {
-        if answer.decision.is_commit() {
-            self.decided.check_visible(answer.transaction, &answer.unapplied);
+    pub(super) fn check_visible(&self, outcome: &Outcome) {
+        if outcome.abort.is_none() {
+            self.decided
+                .check_visible(outcome.transaction, &outcome.unapplied);
         }
     }
 
-    /// Checks that the answer to a commit has the result of each branch.
-    pub(crate) fn check_results(
-        &self,
-        answer: &unanimo_client::Answer,
-        branches: &BTreeMap<ParticipantId, Changes>,
-    ) {
-        let transaction = answer.transaction;
-        for (member, changes) in branches.iter().filter(|_| answer.decision.is_commit()) {
-            let (received, given) = (answer.results.get(member), changes.result(transaction));
+    /// Checks that the answer to a one-shot transaction has the recorded cause of its abort, or the result of
+    /// each branch of its commit.
+    pub(super) fn check_outcome(&self, outcome: &Outcome) {
+        let transaction = outcome.transaction;
+        if let Some(Decision::Abort(reason)) = self.decided.get(transaction)
+            && outcome.cause() != Some(reason.cause())
+        {
+            let what = format!(
+                "{transaction} was aborted with {reason:?}, and the answer has {:?}",
+                outcome.abort
+            );
+            self.notes.record_violation("wrong_cause", what);
+        }
+        for (member, changes) in self.branches(transaction).unwrap_or_default() {
+            let given = changes.result(transaction).filter(|_| outcome.abort.is_none());
+            let received = outcome.results.get(&member);
             if received != given.as_ref() {
                 let what =
                     format!("{member} gave {given:?} in {transaction}, and the answer has {received:?}");
@@ -106,6 +119,13 @@ impl Ledger {
     ) {
         self.history.complete(self.notes.now(), invoked, &answer);
         self.answer(host, transaction, answer);
+    }
+
+    /// Records the answer to a call under a key, which has turned out to be about this attempt.
+    pub(super) fn answer_attempt(&self, host: &str, attempt: TransactionId, answer: Answer) {
+        let branches = self.branches(attempt).unwrap_or_default();
+        let invoked = self.history.invoke(self.notes.now(), attempt, &branches);
+        self.complete(host, attempt, &invoked, answer);
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -131,15 +151,6 @@ impl Ledger {
         }
     }
 
-    /// Whether an initiator has received this transaction's outcome.
-    pub(crate) fn has_outcome(&self, transaction: TransactionId) -> bool {
-        let requested = self.lock();
-        let answers = requested
-            .get(&transaction)
-            .map(|requested| requested.answers.as_slice());
-        answers.unwrap_or_default().iter().any(Answer::is_outcome)
-    }
-
     pub(crate) fn all(&self) -> BTreeMap<TransactionId, RequestedTransaction> {
         self.lock().clone()
     }
@@ -149,16 +160,12 @@ impl Ledger {
     }
 }
 
-struct BranchList<'a>(&'a BTreeMap<ParticipantId, Changes>);
+struct BranchList<'a>(&'a Branches);
 
 impl std::fmt::Display for BranchList<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (participant, changes) in self.0 {
-            write!(
-                f,
-                "{participant}[{}] ",
-                String::from_utf8_lossy(&changes.encode())
-            )?;
+            write!(f, "{participant}[{changes}] ")?;
         }
         Ok(())
     }

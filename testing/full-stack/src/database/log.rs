@@ -9,11 +9,10 @@ use unanimo_journal::{Journal, Options, Step, Writer};
 use unanimo_participant::Bytes;
 use unanimo_proto::storage::{decode_shared_promise, encode_participant_record};
 
-use crate::cluster::hosts::CLUSTER;
-use crate::cluster::initiator::named;
 use crate::environment::disk::WatchedDisk;
 use crate::environment::failure::{Failure, Part};
 use crate::notes::Notes;
+use crate::plan::{CLUSTER, named};
 
 /// No fault reaches its disk, and each record is durable at once.
 pub(super) struct EvidenceLog {

@@ -11,7 +11,7 @@ use unanimo_participant::shared_journal::{JournalFuture, Lookup, Promise, Shared
 use unanimo_participant::{Bytes, Durable, Preparation, ResourceError, ResourceManager, TransactionId};
 
 use super::{Database, Process, Server, StoredPromise};
-use crate::cluster::bank::Changes;
+use crate::cluster::bank::{Changes, accident};
 use crate::decision_observer::DecisionObserver;
 use crate::draw::SeededRng;
 
@@ -139,6 +139,9 @@ impl Session {
             self.trace(server, transaction, "only reads");
             return Ok(Preparation::ReadOnly);
         }
+        if let Some(no) = accident(transaction) {
+            return Ok(no);
+        }
         if !server.covers(&changes)? {
             server.notes.count("refused_by_a_service");
             self.trace(server, transaction, "is refused: insufficient funds");
@@ -158,10 +161,9 @@ impl Session {
         commit: bool,
     ) -> Option<StoredPromise> {
         let promise = server.promises.remove(&transaction)?;
-        // A closed transaction without a decision can never commit.
-        let is_closed = server.closed.is_some_and(|below| transaction < below);
-        if commit || !is_closed || self.decided.get(transaction).is_some() {
-            self.decided.check_received(&self.process.0, transaction, commit);
+        match commit {
+            true => self.decided.check_received(&self.process.0, transaction, true),
+            false => self.decided.check_released(&self.process.0, transaction),
         }
         if promise.by.0 != self.process.0 {
             server.notes.count("promise_ended_by_a_peer");

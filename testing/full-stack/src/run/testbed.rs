@@ -3,16 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use turmoil::Sim;
 
 use crate::cluster::bank::AccountStore;
 use crate::cluster::machine::Machine;
+use crate::cluster::operator::Leadership;
 use crate::database::Database;
 use crate::draw::SeededRng;
-use crate::environment::clock::EPOCH;
+use crate::environment::clock::{EPOCH, HostClock};
+use crate::environment::disk_space;
 use crate::environment::failure::Part;
 use crate::environment::links::{LinkFault, Links};
 use crate::notes::Notes;
@@ -25,7 +27,6 @@ const RESTART_DELAY: Duration = Duration::from_millis(300);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(11);
 /// The simulator fails a run whose simulated time exceeds twice this duration.
 const MAX_DURATION: Duration = Duration::from_secs(300);
-const TICK: Duration = Duration::from_millis(1);
 
 /// The simulated network, without hosts.
 pub(super) fn build_network(plan: &Plan) -> Sim<'static> {
@@ -33,7 +34,7 @@ pub(super) fn build_network(plan: &Plan) -> Sim<'static> {
         .rng_seed(SeededRng::new(plan.seed, "network").number())
         .epoch(SystemTime::UNIX_EPOCH + EPOCH)
         .simulation_duration(MAX_DURATION * 2)
-        .tick_duration(TICK)
+        .tick_duration(plan.tick)
         .min_message_latency(plan.latency.0)
         .max_message_latency(plan.latency.1)
         .tcp_capacity(65_536)
@@ -61,6 +62,19 @@ pub(super) fn build_machines(
             machines.insert(host, machine);
         }
     }
+    for (name, machine) in &mut machines {
+        machine.clock = HostClock::drifting(plan.drift_ppm.get(name).copied().unwrap_or_default());
+    }
+    // The nodes poll each other's disks if those have sizes, which slows a run down.
+    if plan
+        .faults
+        .iter()
+        .any(|planned| matches!(planned.fault, Fault::LowDisk(_)))
+    {
+        for name in plan.coordinator_hosts() {
+            disk_space::set_low(&name, false);
+        }
+    }
     if let Some(name) = &plan.marker_sync_fails_on {
         machines[name].fail_sync_in(Part::Folder, 1, plan.seed.is_multiple_of(2));
     }
@@ -81,8 +95,7 @@ pub(super) struct Testbed {
     next_number: u64,
     isolations: BTreeMap<String, u64>,
     faults: BTreeMap<String, u64>,
-    /// The last known leader.
-    leader: Arc<AtomicU64>,
+    leadership: Arc<Leadership>,
 }
 
 impl Testbed {
@@ -91,7 +104,7 @@ impl Testbed {
         notes: Notes,
         sim: Sim<'static>,
         machines: BTreeMap<String, Machine>,
-        leader: Arc<AtomicU64>,
+        leadership: Arc<Leadership>,
     ) -> Self {
         Self {
             plan,
@@ -104,7 +117,7 @@ impl Testbed {
             next_number: 1_000,
             isolations: BTreeMap::new(),
             faults: BTreeMap::new(),
-            leader,
+            leadership,
         }
     }
 
@@ -125,7 +138,7 @@ impl Testbed {
         &self.faults
     }
 
-    /// Simulates one millisecond.
+    /// Simulates one tick.
     pub(super) fn step(&mut self) -> turmoil::Result<bool> {
         self.end_faults();
         self.supervise_machines();
@@ -133,7 +146,7 @@ impl Testbed {
     }
 
     pub(super) fn inject(&mut self, number: u64, fault: Fault, duration: Duration) {
-        let leader = format!("c{}", self.leader.load(Ordering::Relaxed));
+        let leader = format!("c{}", self.leadership.known.load(Ordering::Relaxed));
         let fault = fault.with_leader(&leader);
         let ends = self.sim.elapsed() + duration;
         let is_down = |host: &String| self.restart_at.contains_key(host);
@@ -175,7 +188,9 @@ impl Testbed {
                 let latency = self.max_latency().max(Duration::from_millis(*most_ms));
                 self.sim.set_max_message_latency(latency);
             }
-            Fault::ClockJump { host, by_ms } => self.machines[host].clock.jump(*by_ms),
+            Fault::ClockJump { host, by_ms } => self.machines[host].clock.set_offset(*by_ms),
+            Fault::LowDisk(host) => disk_space::set_low(host, true),
+            Fault::LeaderTransfer(to) => self.leadership.wanted.store(*to, Ordering::Relaxed),
         }
         self.active_faults.push((ends, number, fault));
     }
@@ -197,8 +212,10 @@ impl Testbed {
                 self.links.end(&self.sim, number);
             }
             Fault::SlowNetwork { .. } => self.sim.set_max_message_latency(self.max_latency()),
-            // Clocks stay wrong until all faults end; machines restart on their own schedule.
+            Fault::LowDisk(host) => disk_space::set_low(host, false),
+            // Clocks stay wrong at least until all faults end; machines restart on their own schedule.
             Fault::ClockJump { .. }
+            | Fault::LeaderTransfer(_)
             | Fault::Kill(_)
             | Fault::PowerLoss(_)
             | Fault::PowerLossEverywhere
@@ -217,30 +234,34 @@ impl Testbed {
         slowed.max().unwrap_or(self.plan.latency.1)
     }
 
-    /// Ends the network and clock faults. Machines restart on their own schedule.
+    /// Ends the faults. Machines restart on their own schedule.
     pub(super) fn heal(&mut self) {
         self.notes.trace("", "the faults are over");
         for (_, number, fault) in std::mem::take(&mut self.active_faults) {
             self.end(number, &fault);
         }
-        for machine in self.machines.values() {
-            machine.clock.clear_offset();
+        if !self.plan.clocks_stay_wrong {
+            for machine in self.machines.values() {
+                machine.clock.set_offset(0);
+            }
         }
     }
 
     /// Restarts machines that are due, and stops those whose power has failed or whose process has exited.
     fn supervise_machines(&mut self) {
         let now = self.sim.elapsed();
-        let names: Vec<String> = self.machines.keys().cloned().collect();
-        for name in names {
-            if let Some(restart_time) = self.restart_at.get(&name) {
-                if *restart_time <= now {
-                    self.start(&name);
-                }
-                continue;
-            }
-            let machine = self.machines[&name].clone();
-            if machine.has_lost_power() {
+        let needs_attention = |(name, machine): &(&String, &Machine)| match self.restart_at.get(*name) {
+            Some(restart_time) => *restart_time <= now,
+            None => machine.has_lost_power() || machine.ended().is_some() || machine.failed_since().is_some(),
+        };
+        let machines = self.machines.iter().filter(needs_attention);
+        let machines: Vec<_> = machines
+            .map(|(name, machine)| (name.clone(), machine.clone()))
+            .collect();
+        for (name, machine) in machines {
+            if self.restart_at.contains_key(&name) {
+                self.start(&name);
+            } else if machine.has_lost_power() {
                 self.notes.count("power_lost_in_the_middle_of_work");
                 self.lose_power(&name, RESTART_DELAY);
             } else if let Some(reason) = machine.ended() {
@@ -363,6 +384,8 @@ mod tests {
 
     use super::*;
     use crate::run::Run;
+
+    const TICK: Duration = Duration::from_millis(1);
 
     #[test]
     fn the_slowest_active_fault_sets_the_latency() {

@@ -1,4 +1,5 @@
-//! Polls the status of the coordinators, and checks that each term has at most one leader.
+//! The operator, who polls the status of the coordinators and asks for transfers of the leadership. Checks that
+//! each term has at most one leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -6,21 +7,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use unanimo_proto::v1::{GetStatusRequest, admin_client::AdminClient};
+use unanimo_proto::v1::{GetStatusRequest, TransferLeaderRequest, admin_client::AdminClient};
 use unanimo_transport::Connector;
 
-use super::hosts::CLUSTER;
 use crate::environment::network::{SimulatedConnector, address};
 use crate::notes::Notes;
-use crate::plan::Plan;
+use crate::plan::{CLUSTER, Plan};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The leadership, as the operator and the testbed share it.
+pub(crate) struct Leadership {
+    /// The last known leader.
+    pub(crate) known: AtomicU64,
+    /// The node to which the operator is to move the leadership; 0 for none.
+    pub(crate) wanted: AtomicU64,
+}
 
 /// Polls every coordinator until the end of the run.
 pub(crate) async fn observe(
     plan: Arc<Plan>,
     notes: Notes,
-    leader: Arc<AtomicU64>,
+    leadership: Arc<Leadership>,
 ) -> Result<(), Box<dyn Error>> {
     let mut nodes = Vec::new();
     for host in plan.coordinator_hosts() {
@@ -46,7 +54,16 @@ pub(crate) async fn observe(
             if !status.ready {
                 continue;
             }
-            leader.store(status.node, Ordering::Relaxed);
+            leadership.known.store(status.node, Ordering::Relaxed);
+            if let to @ 1.. = leadership.wanted.swap(0, Ordering::Relaxed) {
+                let (mut node, notes, cluster) = (node.clone(), notes.clone(), CLUSTER.to_owned());
+                tokio::spawn(async move {
+                    let transferred = node.transfer_leader(TransferLeaderRequest { cluster, to }).await;
+                    if transferred.is_ok() && to != status.node {
+                        notes.count("leadership_transferred");
+                    }
+                });
+            }
             match leaders.insert(status.epoch, status.node) {
                 None => {
                     notes.trace(
