@@ -1,25 +1,24 @@
 //! The full-stack simulation: the real coordinator and participant on a simulated network and simulated
 //! disks.
 //!
-//! It is a separate program, because tokio accepts a seed only if compiled with `tokio_unstable`, which no
-//! shipped program should use. This module builds it in its own target folder, runs the checkers on the
-//! history and evidence of each seed, and merges their findings with the program's. See
-//! `testing/full-stack/README.md`.
+//! It is a separate program, because it replaces the clocks and the randomness of its process. This module
+//! builds it, runs the checkers on the history and evidence of each seed, and merges their findings with the
+//! program's. See `testing/full-stack/README.md`.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use clap::Args;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use crate::cargo;
 use crate::checker::{self, Case, Verdict};
 use crate::evidence::Evidence;
 use crate::history::{History, HistoryError};
 
-/// The compiler flag that enables tokio's seeded scheduler.
-const CONFIGURATION: &str = "--cfg tokio_unstable";
+const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const PROGRAM: &str = "unanimo-full-stack";
 
 /// Checkers whose evidence each seed provides. All of them apply to every seed, because every seed runs only
 /// transfers.
@@ -33,14 +32,20 @@ const CHECKERS: [&str; 6] = [
 ];
 
 /// A range of seeds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FullStack {
-    /// The first seed.
-    pub first: u64,
+#[derive(Debug, Args)]
+pub struct Arguments {
     /// Number of seeds.
-    pub seeds: u64,
-    /// The path of a prebuilt `unanimo-full-stack`. If `None`, a release build is made.
-    pub program: Option<PathBuf>,
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    first: u64,
+    /// The path of an `unanimo-full-stack`. If omitted, it is built with the profile `long`.
+    #[arg(long)]
+    program: Option<PathBuf>,
+    /// Print the result as one line of JSON.
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// The simulation gave no result.
@@ -63,20 +68,11 @@ pub enum FullStackError {
 /// # Errors
 ///
 /// [`FullStackError`] if there is no result.
-pub fn run(options: &FullStack) -> Result<(Value, bool), FullStackError> {
-    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+pub fn run(options: &Arguments) -> Result<(Value, bool), FullStackError> {
     let folder = tempfile::tempdir()?;
-    let mut command = match &options.program {
-        Some(program) => Command::new(program),
-        None => build_and_run(std::env::var("RUSTFLAGS").ok().as_deref()),
-    };
-    command
-        .args(["seeds", "--json"])
-        .args(["--first", &options.first.to_string()])
-        .args(["--seeds", &options.seeds.to_string()])
-        .args(["--jobs", &jobs.to_string()])
-        .arg("--folder")
-        .arg(folder.path());
+    let program = options.program.clone().map_or_else(|| build(&[]), Ok)?;
+    let mut command = seeds(&program, options.first, options.seeds);
+    command.arg("--folder").arg(folder.path());
     let output = command.stderr(Stdio::inherit()).output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let mut report: Value = serde_json::from_str(text.lines().last().unwrap_or_default())?;
@@ -142,45 +138,39 @@ fn read(seed_folder: &Path) -> Result<Option<(History, Evidence)>, FullStackErro
     Ok(Some((history, evidence)))
 }
 
-/// The command that builds the program in release mode and runs it. The caller appends the program's
-/// arguments.
-fn build_and_run(flags: Option<&str>) -> Command {
-    let flags = match flags {
-        Some(flags) if flags.contains(CONFIGURATION) => flags.to_owned(),
-        Some(flags) if !flags.is_empty() => format!("{flags} {CONFIGURATION}"),
-        Some(_) | None => CONFIGURATION.to_owned(),
-    };
-    let mut command = cargo::run("unanimo-full-stack");
+/// The command that runs these seeds on all processors, and prints its report as the last line.
+pub(crate) fn seeds(program: &Path, first: u64, seeds: u64) -> Command {
+    let jobs = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut command = Command::new(program);
     command
-        .env("RUSTFLAGS", flags)
-        .env_remove("CARGO_ENCODED_RUSTFLAGS")
-        .arg("--target-dir")
-        .arg(cargo::target().join("full-stack"))
-        .arg("--");
+        .args(["seeds", "--json"])
+        .args(["--first", &first.to_string()])
+        .args(["--seeds", &seeds.to_string()])
+        .args(["--jobs", &jobs.to_string()]);
     command
+}
+
+/// Cargo, in the workspace of this build.
+pub(crate) fn cargo() -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(WORKSPACE);
+    command
+}
+
+/// Builds the program with these further options of cargo, and returns its path.
+pub(crate) fn build(options: &[&str]) -> io::Result<PathBuf> {
+    let mut command = cargo();
+    command.args(["build", "--locked", "--profile", "long", "--package", PROGRAM]);
+    if !command.args(options).status()?.success() {
+        return Err(io::Error::other(format!("cargo cannot build {PROGRAM}")));
+    }
+    let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    Ok(Path::new(WORKSPACE).join(target).join("long").join(PROGRAM))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn flags(given: Option<&str>) -> String {
-        let command = build_and_run(given);
-        let mut variables = command.get_envs();
-        let flags = variables.find(|(name, _)| *name == "RUSTFLAGS");
-        flags.unwrap().1.unwrap().to_str().unwrap().to_owned()
-    }
-
-    #[test]
-    fn existing_flags_are_kept() {
-        assert_eq!(flags(None), "--cfg tokio_unstable");
-        assert_eq!(flags(Some("")), "--cfg tokio_unstable");
-        assert_eq!(
-            flags(Some("-C opt-level=1")),
-            "-C opt-level=1 --cfg tokio_unstable"
-        );
-        assert_eq!(flags(Some("--cfg tokio_unstable")), "--cfg tokio_unstable");
-    }
 
     /// The files of a seed with one transfer of 5 from p1 to p2, reported as committed.
     fn seed_folder(balances: (i64, i64)) -> tempfile::TempDir {

@@ -19,7 +19,6 @@
 //! All random choices come from one seed ([`random`]): the clients' operations and the schedule of faults.
 //! Real processes are not deterministic, so a seed repeats the plan and not the outcome.
 
-mod cargo;
 pub mod checker;
 pub mod cluster;
 pub mod evidence;
@@ -37,7 +36,6 @@ pub mod random;
 pub mod report;
 pub mod run;
 pub mod runbook;
-pub mod simulated_mutants;
 pub mod soak;
 pub mod store;
 pub mod workload;

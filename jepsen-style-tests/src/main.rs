@@ -14,16 +14,14 @@ use jepsen_style_tests::checker::Verdict;
 use jepsen_style_tests::cluster::CLUSTER;
 use jepsen_style_tests::report::{StoredRun, Summary};
 use jepsen_style_tests::run::run;
-use jepsen_style_tests::simulated_mutants::{self, SimulatedMutants};
 use jepsen_style_tests::store::StoreConfig;
-use jepsen_style_tests::{full_stack, messages, runbook, store};
+use jepsen_style_tests::{full_stack, messages, mutants, runbook, store};
 use unanimo_core::error_chain;
 use unanimo_program::{LOG_FILTER, LogFormat, LogOutput, log_to};
-use unanimo_simulation::SimulateArguments;
 
 use common_arguments::CommonArguments;
 
-/// The allocator of the `unanimo` binary. The simulator spends much of its time allocating.
+/// The allocator of the `unanimo` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -59,11 +57,12 @@ enum Command {
     Runbook(runbook::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
-    /// Mutation testing: plant bugs, one at a time, and show which checkers or tests find them. Needs a build
-    /// with `--features mutants`, except with `--by simulate`.
-    Mutants(MutantsArguments),
-    /// Run the protocol simulator: see docs/internals/testing.md.
-    Simulate(Simulation),
+    /// Mutation testing: plant bugs, one at a time, and show which tests, seeds or checkers find them. Runs of
+    /// real processes need a build with `--features mutants`.
+    Mutants(mutants::Arguments),
+    /// Run the real coordinator and participant on a simulated network and simulated disks: see
+    /// testing/full-stack/README.md.
+    Simulate(full_stack::Arguments),
     /// Run a coordinator node.
     #[command(hide = true)]
     Coordinator {
@@ -138,67 +137,6 @@ struct SoakArguments {
     seed: u64,
 }
 
-#[derive(Debug, Args)]
-struct Simulation {
-    /// Run the real coordinator and participant, with gRPC and Raft, on a simulated network and simulated
-    /// disks: see testing/full-stack/README.md.
-    #[arg(long, conflicts_with_all = ["script", "shrink", "save", "hashes", "stop"])]
-    full_stack: bool,
-    /// The path of a prebuilt `unanimo-full-stack`. If omitted, a release build is made.
-    #[arg(long, requires = "full_stack")]
-    program: Option<PathBuf>,
-    #[command(flatten)]
-    protocol: SimulateArguments,
-}
-
-#[derive(Debug, Args)]
-struct MutantsArguments {
-    /// Only these mutants, such as M1,M4.
-    #[arg(long, value_delimiter = ',')]
-    only: Vec<String>,
-    /// Also print the table as one line of JSON.
-    #[arg(long)]
-    json: bool,
-    /// Which tests run: either runs of real processes plus the crates' test suites, or the simulator, which
-    /// covers the protocol's mutants.
-    #[arg(long, value_enum, default_value_t)]
-    by: TestLayer,
-    /// Maximum number of simulator runs for each mutant.
-    #[arg(long, default_value_t = 10_000)]
-    seeds: u64,
-    /// Time limit of each detector for one mutant. A run that is in progress when the time is up is
-    /// completed.
-    #[arg(long, default_value_t = 180)]
-    seconds: u64,
-    /// The folder for all runs.
-    #[arg(long)]
-    folder: Option<PathBuf>,
-}
-
-/// Which tests run against the planted bugs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-enum TestLayer {
-    /// Runs of real processes, and the tests of the crates.
-    #[default]
-    Processes,
-    /// The simulator.
-    Simulate,
-}
-
-impl MutantsArguments {
-    fn in_simulation(self) -> Result<ExitCode, AnyError> {
-        let all_found = simulated_mutants::run(&SimulatedMutants {
-            only: self.only,
-            seeds: self.seeds,
-            json: self.json,
-        })?;
-        Ok(match all_found.success() {
-            true => ExitCode::SUCCESS,
-            false => ExitCode::FAILURE,
-        })
-    }
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = CommandLine::parse();
@@ -215,12 +153,8 @@ async fn main() -> ExitCode {
         Command::Messages(arguments) => send_messages(&arguments).await,
         Command::Runbook(arguments) => runbook::run(arguments).await,
         Command::List => list(),
-        Command::Mutants(arguments) if arguments.by == TestLayer::Simulate => arguments.in_simulation(),
-        Command::Mutants(arguments) => test_mutants(arguments).await,
-        Command::Simulate(simulation) if simulation.full_stack => {
-            simulate_stack(&simulation.protocol, simulation.program)
-        }
-        Command::Simulate(simulation) => simulation.protocol.run(),
+        Command::Mutants(arguments) => test_mutants(&arguments).await,
+        Command::Simulate(arguments) => simulate(&arguments),
         Command::Coordinator { config } => coordinator(config).await,
         Command::Participant(arguments) => participant(arguments).await,
         Command::Bank(arguments) => serve_bank(arguments).await.map(|()| ExitCode::SUCCESS),
@@ -278,13 +212,8 @@ async fn send_messages(arguments: &messages::Arguments) -> Result<ExitCode, AnyE
     })
 }
 
-fn simulate_stack(arguments: &SimulateArguments, program: Option<PathBuf>) -> Result<ExitCode, AnyError> {
-    let asked = full_stack::FullStack {
-        first: arguments.seed.unwrap_or(arguments.from),
-        seeds: arguments.seed.map_or(arguments.seeds, |_| 1),
-        program,
-    };
-    let (report, passed) = full_stack::run(&asked)?;
+fn simulate(arguments: &full_stack::Arguments) -> Result<ExitCode, AnyError> {
+    let (report, passed) = full_stack::run(arguments)?;
     match arguments.json {
         true => println!("{report}"),
         false => println!("{report:#}"),
@@ -300,24 +229,8 @@ fn list() -> Result<ExitCode, AnyError> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn test_mutants(arguments: MutantsArguments) -> Result<ExitCode, AnyError> {
-    use jepsen_style_tests::mutants::{Campaign, chosen};
-    if !cfg!(feature = "mutants") {
-        return Err(
-            "this build has no planted bugs: cargo run -p jepsen-style-tests --features mutants -- mutants"
-                .into(),
-        );
-    }
-    let campaign = Campaign {
-        mutants: chosen(&arguments.only)?,
-        timeout: Duration::from_secs(arguments.seconds),
-        executable: std::env::current_exe()?,
-        folder: match arguments.folder {
-            Some(folder) => folder,
-            None => tempfile::Builder::new().prefix("mutants-").tempdir()?.keep(),
-        },
-    };
-    let table = campaign.run().await?;
+async fn test_mutants(arguments: &mutants::Arguments) -> Result<ExitCode, AnyError> {
+    let table = mutants::run(arguments).await?;
     print!("{table}");
     if arguments.json {
         println!("{}", serde_json::to_string(&table)?);

@@ -1,20 +1,21 @@
-//! Runs real processes or tests against one mutant, and judges whether they killed it.
+//! Runs tests, the simulation or real processes against one mutant, and judges whether they killed it.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
+use serde::Serialize;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio::time::Instant;
 use unanimo_core::mutants::{CHOICE, Mutant};
 
 use crate::run::{FINAL_CALL_BLOCKED, UNEXPLAINED};
-use crate::{nemesis, workload};
+use crate::{full_stack, nemesis, workload};
 
 /// Duration of the faults in one run.
 const RUN_SECONDS: u64 = 12;
@@ -23,12 +24,47 @@ const RUN_SECONDS: u64 = 12;
 const RUN_OVERHEAD: Duration = Duration::from_secs(600);
 /// Timeout of one program's tests. They usually take a few seconds, except where a planted bug blocks them.
 const TEST_TIMEOUT: Duration = Duration::from_secs(240);
-/// Timeout for building the tests.
-const BUILD_TIMEOUT: Duration = Duration::from_secs(900);
+/// Timeout for building the tests, which may have to start from nothing.
+const BUILD_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The packages whose tests find planted bugs. Every call of cargo selects them all, so that their dependencies
+/// have the same features each time, and are built once.
+pub(super) const PACKAGES: [&str; 5] = [
+    "jepsen-style-tests",
+    "unanimo-coordinator",
+    "unanimo-core",
+    "unanimo-journal",
+    "unanimo-participant",
+];
+/// The number of seeds in which the simulation has to find a bug, and the number in its control run.
+const SEEDS: u64 = 500;
+const CONTROL_SEEDS: u64 = 10;
+/// Timeout of these seeds, which take a few minutes.
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// The kinds of detectors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    /// The tests of the crates.
+    Tests,
+    /// Seeds of the full-stack simulation.
+    Simulation,
+    /// Runs of real processes under faults.
+    Processes,
+}
+
+/// The programs with planted bugs.
+pub(super) struct Programs {
+    /// This program.
+    pub(super) processes: PathBuf,
+    pub(super) simulation: PathBuf,
+}
 
 /// A way to find a planted bug.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Detector {
+    /// The seeds of the full-stack simulation, from 1 up to the first that fails.
+    Seeds,
     /// Runs of real processes, each with a new seed.
     Run {
         workload: &'static str,
@@ -74,10 +110,12 @@ impl Detector {
         }
     }
 
-    /// Whether the detector runs real processes. If so, another attempt may find a bug that the first one
-    /// missed.
-    pub(super) fn is_real(&self) -> bool {
-        matches!(self, Self::Run { .. })
+    pub(super) fn kind(&self) -> Kind {
+        match self {
+            Self::Tests { .. } => Kind::Tests,
+            Self::Seeds => Kind::Simulation,
+            Self::Run { .. } => Kind::Processes,
+        }
     }
 
     /// The reason why this machine does not support the detector. None if it does.
@@ -103,7 +141,7 @@ impl Detector {
         &self,
         mutant: Option<Mutant>,
         seed: u64,
-        executable: &Path,
+        programs: &Programs,
         folder: &Path,
     ) -> std::io::Result<DetectorOutcome> {
         // An earlier campaign may have left its result and its cluster's data here.
@@ -112,8 +150,9 @@ impl Detector {
         }
         std::fs::create_dir_all(folder)?;
         match self {
+            Self::Seeds => search_seeds(mutant, &programs.simulation, folder).await,
             Self::Run { workload, nemesis } => {
-                let mut command = Command::new(executable);
+                let mut command = Command::new(&programs.processes);
                 command.args(["run", "--workload", workload, "--nemesis", nemesis]);
                 command.args(["--seconds", &RUN_SECONDS.to_string(), "--seed", &seed.to_string()]);
                 command.arg("--folder").arg(folder);
@@ -135,19 +174,14 @@ impl Detector {
                 program,
                 filter,
             } => {
-                let built = run_command(
-                    cargo_test(package, *program, &["--no-run"]),
-                    None,
-                    folder,
-                    BUILD_TIMEOUT,
-                );
+                let built = run_command(cargo_test(*program, &["--no-run"]), None, folder, BUILD_TIMEOUT);
                 if !built.await?.is_some_and(|status| status.success()) {
                     return Ok(DetectorOutcome::Unclear(format!(
                         "cannot build the tests of {package}: {}",
                         last_line(folder)
                     )));
                 }
-                let command = cargo_test(package, *program, &["--", filter]);
+                let command = cargo_test(*program, &["--", filter]);
                 Ok(match run_command(command, mutant, folder, TEST_TIMEOUT).await? {
                     None => DetectorOutcome::Caught(format!("{self} timed out")),
                     Some(_) => read_tests(&std::fs::read_to_string(folder.join(OUTPUT))?),
@@ -160,6 +194,7 @@ impl Detector {
 impl fmt::Display for Detector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Seeds => f.write_str("full-stack simulation"),
             Self::Run { workload, nemesis } => write!(f, "run {workload} with {nemesis}"),
             Self::Tests {
                 package,
@@ -238,18 +273,55 @@ async fn run_command(
     }
 }
 
-/// Runs the tests of one program with cargo, in the workspace of this build.
-fn cargo_test(package: &str, program: Option<&str>, arguments: &[&str]) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-    command.args(["test", "--locked", "--package", package]);
-    command.arg("--features").arg(format!("{package}/mutants"));
+/// Runs the tests of one program with cargo, or the unit tests of all [`PACKAGES`].
+fn cargo_test(program: Option<&str>, arguments: &[&str]) -> Command {
+    let mut command = Command::from(full_stack::cargo());
+    command.args(["test", "--locked", "--features", "mutants"]);
+    command.args(PACKAGES.map(|package| format!("--package={package}")));
     match program {
         Some(program) => command.args(["--test", program]),
         None => command.arg("--lib"),
     };
     command.args(arguments);
     command
+}
+
+/// Runs seeds until one fails. That seed has to pass without the bug, or the fault is another one.
+async fn search_seeds(
+    mutant: Option<Mutant>,
+    program: &Path,
+    folder: &Path,
+) -> std::io::Result<DetectorOutcome> {
+    let run = async |mutant, first: u64, seeds: u64| {
+        let mut command = Command::from(full_stack::seeds(program, first, seeds));
+        command.arg("--until-violation");
+        run_command(command, mutant, folder, SEEDS_TIMEOUT).await?;
+        std::io::Result::Ok(read_seeds(&last_line(folder)))
+    };
+    let seeds = if mutant.is_some() { SEEDS } else { CONTROL_SEEDS };
+    let (seed, kind) = match run(mutant, 1, seeds).await? {
+        Ok(Some(violation)) => violation,
+        Ok(None) => return Ok(DetectorOutcome::Escaped),
+        Err(why) => return Ok(DetectorOutcome::Unclear(why)),
+    };
+    Ok(match mutant.is_none() || run(None, seed, 1).await? == Ok(None) {
+        true => DetectorOutcome::Caught(format!("seed {seed}: {kind}")),
+        false => DetectorOutcome::Unclear(format!("seed {seed} also fails without the bug")),
+    })
+}
+
+/// The seed and the kind of the first violation in a report of the simulation.
+fn read_seeds(report: &str) -> Result<Option<(u64, String)>, String> {
+    let parsed: Value = serde_json::from_str(report).unwrap_or_default();
+    let violations = parsed["violations"].as_array();
+    let violations =
+        violations.ok_or_else(|| format!("the simulation has ended without a report: {report}"))?;
+    let found = violations
+        .iter()
+        .filter_map(|found| Some((found["seed"].as_u64()?, found["kind"].as_str()?)));
+    Ok(found
+        .min_by_key(|(seed, _)| *seed)
+        .map(|(seed, kind)| (seed, kind.to_owned())))
 }
 
 /// Evaluates the result of a run.
@@ -325,11 +397,11 @@ fn read_tests(output: &str) -> DetectorOutcome {
     };
     let failed: Vec<String> = output.lines().filter_map(failed).collect();
     match failed.as_slice() {
-        // A filter without a match proves nothing.
-        [] if output.contains("test result: ok. 0 passed") => {
-            DetectorOutcome::Unclear("no test ran".to_owned())
-        }
-        [] if output.contains("test result: ok.") => DetectorOutcome::Escaped,
+        [] if output.contains("test result: ok.") => match output.contains(" ... ok") {
+            true => DetectorOutcome::Escaped,
+            // A filter without a match proves nothing.
+            false => DetectorOutcome::Unclear("no test ran".to_owned()),
+        },
         [] => DetectorOutcome::Unclear("the test output has no result".to_owned()),
         [one] => DetectorOutcome::Caught(one.clone()),
         [first, second] => DetectorOutcome::Caught(format!("{first}, {second}")),
@@ -403,6 +475,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_seed_catches_a_bug_only_if_it_passes_without_it() {
+        let folder = tempfile::tempdir().unwrap();
+        // Another process writes the script, because a child of this one could inherit the open file, which then
+        // cannot be executed.
+        let search = async |script: &str| {
+            let program = folder.path().join("simulation");
+            let written = Command::new("sh")
+                .args(["-c", r#"echo "$1" >"$0" && chmod +x "$0""#])
+                .arg(&program)
+                .arg(format!("#!/bin/sh\n{script}"))
+                .status();
+            assert!(written.await.unwrap().success());
+            format!(
+                "{:?}",
+                search_seeds(Some(Mutant::F2), &program, folder.path())
+                    .await
+                    .unwrap()
+            )
+        };
+        let passes = r#"echo '{"violations":[]}'"#;
+        let fails = r#"echo '{"violations":[{"seed":4,"kind":"b"},{"seed":3,"kind":"a"}]}'"#;
+        let with_the_bug = format!("if [ \"${CHOICE}\" = F2 ]; then {fails}; else {passes}; fi");
+        assert_eq!(search(&with_the_bug).await, "Caught(\"seed 3: a\")");
+        assert_eq!(search(passes).await, "Escaped");
+        assert!(search(fails).await.contains("also fails without the bug"));
+        assert!(search("exit 1").await.starts_with("Unclear"));
+    }
+
+    #[tokio::test]
     async fn a_timeout_kills_the_process_group() {
         let folder = tempfile::tempdir().unwrap();
         let mut within = Duration::from_secs(1);
@@ -430,7 +531,11 @@ mod tests {
         let earlier = json!({ "verdict": "invalid", "findings": [findings] });
         std::fs::write(folder.path().join("result.json"), earlier.to_string()).unwrap();
         let detector = Detector::run("bank", "none");
-        let crashed = detector.attempt(Some(Mutant::M1), 1, Path::new("false"), folder.path());
+        let programs = Programs {
+            processes: "false".into(),
+            simulation: "false".into(),
+        };
+        let crashed = detector.attempt(Some(Mutant::M1), 1, &programs, folder.path());
         let outcome = crashed.await.unwrap();
         assert!(matches!(outcome, DetectorOutcome::Unclear(_)), "{outcome:?}");
     }

@@ -1,11 +1,16 @@
-//! The runs and tests that have to find each planted bug.
+//! The tests, seeds and runs that have to find each planted bug.
 
 use unanimo_core::mutants::Mutant;
 
 use super::detector::Detector;
 
-/// The detectors of a mutant, in order. The search ends when one detector finds the mutant, unless
-/// [`all_are_needed`].
+/// All planted bugs.
+pub(super) fn mutants() -> impl Iterator<Item = Mutant> {
+    Mutant::ALL.into_iter().chain(Mutant::FULL_STACK)
+}
+
+/// The detectors of a mutant. Each kind among them has to find it. Several of one kind are tried in order,
+/// until one finds it.
 pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let bank = |nemesis| Detector::run("bank", nemesis);
     let register = |nemesis| Detector::run("register", nemesis);
@@ -15,7 +20,7 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
     let transcripts = |name| Detector::test("unanimo-core", "transcripts", name);
     let coordinator = |filter| Detector::test("unanimo-coordinator", "coordinator", filter);
     let raft = |filter| Detector::unit_tests("unanimo-coordinator", filter);
-    match mutant {
+    let mut detectors = match mutant {
         // Needs many transactions: the participant has to crash after it sends the Yes and before the record
         // is durable.
         Mutant::M1 => vec![register("kill-participant"), register("power-loss")],
@@ -34,10 +39,10 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M8 => vec![register("kill-leader"), bank("kill-leader")],
         Mutant::M9 => vec![bank("kill-leader"), raft("raft::tests::crash")],
         Mutant::M10 => vec![bank("partition-minority,flapping,partition-leader")],
-        Mutant::M11 => vec![bank("power-loss-all"), raft("raft::tests::crash")],
+        Mutant::M11 => vec![raft("raft::tests::crash")],
         Mutant::M12 => vec![register("partition-leader")],
         Mutant::M13 => vec![bank("kill-participant")],
-        // The bug takes effect only after a day, so only tests that advance a simulated clock find it.
+        // The bug takes effect only after the retention window, which in runs of real processes is a day.
         Mutant::M14 => vec![coordinator("retention::")],
         Mutant::M15 => vec![bank("kill-leader,kill-participant")],
         // Harmful only if a participant has lost its promise, and such a participant cannot register.
@@ -52,12 +57,12 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
             Detector::test("unanimo-journal", "journal", "damage::"),
         ],
         Mutant::M21 => vec![bank("kill-leader")],
-        Mutant::M22 => vec![keys("kill-leader"), coordinator("concurrent_duplicates")],
+        Mutant::M22 => vec![coordinator("concurrent_duplicates")],
         // No run triggers this bug: it needs a No after a Yes, which only a participant that has lost its
         // prepare would send.
         Mutant::M23 => vec![Detector::test("unanimo-core", "tally", "")],
         Mutant::M24 => vec![bank("pause-leader,kill-leader")],
-        Mutant::M25 => vec![bank("old-copy-participant"), transcripts("registration")],
+        Mutant::M25 => vec![transcripts("registration")],
         Mutant::M26 => vec![Detector::test("unanimo-journal", "journal", "a_power_loss")],
         Mutant::M27 => vec![Detector::unit_tests("unanimo-participant", "backoff::")],
         // Causes an unnecessary election at times, but loses no decision.
@@ -86,7 +91,8 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M39 | Mutant::M40 => vec![Detector::test("unanimo-core", "model", "the_rules_hold")],
         // No run rolls a promise back by hand, and the checkers accept either copy as the participant.
         Mutant::M41 | Mutant::M42 => vec![model()],
-        Mutant::M43 | Mutant::M44 => vec![keys("kill-leader"), model()],
+        Mutant::M43 => vec![model()],
+        Mutant::M44 => vec![keys("kill-leader"), model()],
         // Runs do not replay requests with keys.
         Mutant::M45 => vec![model()],
         // The checkers accept any refusal for lack of money.
@@ -99,35 +105,23 @@ pub(super) fn of(mutant: Mutant) -> Vec<Detector> {
         Mutant::M53 | Mutant::M54 | Mutant::M55 | Mutant::M56 => {
             vec![Detector::test("unanimo-core", "model", "tickets::")]
         }
-        // Left to the full-stack simulation, which finds these bugs sooner than runs with real connections.
+        // Left to the simulation, which finds these bugs sooner than runs with real connections.
         Mutant::F2 | Mutant::F4 | Mutant::F5 | Mutant::F7 => Vec::new(),
         Mutant::F6 => vec![Detector::run("booking", "kill-participant")],
+    };
+    if SIMULATED.contains(&mutant) {
+        detectors.push(Detector::Seeds);
     }
+    detectors
 }
 
-/// Whether a run of real processes has to find the mutant, even if a test finds it, too.
-pub(super) fn runs_are_needed(mutant: Mutant) -> bool {
-    matches!(
-        mutant,
-        Mutant::M1
-            | Mutant::M2
-            | Mutant::M4
-            | Mutant::M6
-            | Mutant::M8
-            | Mutant::M9
-            | Mutant::M13
-            | Mutant::M15
-            | Mutant::M17
-            | Mutant::M20
-            | Mutant::M44
-            | Mutant::M46
-    )
-}
-
-/// Whether every detector has to find the mutant, because each covers a part of it.
-pub(super) fn all_are_needed(mutant: Mutant) -> bool {
-    mutant == Mutant::M30
-}
+/// The bugs that the simulation has to find.
+const SIMULATED: &[Mutant] = {
+    use Mutant::*;
+    &[
+        M1, M8, M9, M11, M13, M14, M22, M26, M29, M31, M38, M44, M46, M51, F2, F4, F5, F6, F7,
+    ]
+};
 
 #[cfg(test)]
 mod tests {
@@ -137,6 +131,7 @@ mod tests {
     use toml::Table;
 
     use super::*;
+    use crate::mutants::detector::PACKAGES;
     use crate::{nemesis, workload};
 
     fn manifest(folder: &Path) -> Table {
@@ -214,7 +209,7 @@ mod tests {
     #[test]
     fn every_detector_selects_a_test() {
         let mut unmatched = Vec::new();
-        for detector in Mutant::ALL.into_iter().chain([Mutant::F6]).flat_map(of) {
+        for detector in mutants().flat_map(of) {
             let Detector::Tests {
                 package,
                 program,
@@ -223,6 +218,7 @@ mod tests {
             else {
                 continue;
             };
+            assert!(PACKAGES.contains(&package), "{package} is not among PACKAGES");
             let folder = folder_of(package);
             let has_feature = manifest(&folder)["features"].get("mutants").is_some();
             assert!(has_feature, "{package} lacks the feature `mutants`");
@@ -253,7 +249,7 @@ mod tests {
     #[test]
     fn every_run_names_a_known_workload_and_known_faults() {
         let (workloads, faults) = (workload::all(), nemesis::all());
-        for detector in Mutant::ALL.into_iter().flat_map(of) {
+        for detector in mutants().flat_map(of) {
             if let Detector::Run { workload, nemesis } = detector {
                 assert!(
                     workloads.iter().any(|known| known.name() == workload),
@@ -263,28 +259,6 @@ mod tests {
                     assert!(faults.iter().any(|known| known.name() == name), "{detector}");
                 }
             }
-        }
-    }
-
-    #[test]
-    fn a_mutant_without_detectors_is_refused() {
-        let chosen = |name: &str| crate::mutants::chosen(&[name.to_owned()]);
-        assert_eq!(chosen("F6").unwrap(), [Mutant::F6]);
-        for name in ["F2", "F4"] {
-            assert!(chosen(name).unwrap_err().contains("full-stack"));
-        }
-    }
-
-    #[test]
-    fn required_runs_exist_and_precede_the_tests() {
-        for mutant in Mutant::ALL.into_iter().filter(|mutant| runs_are_needed(*mutant)) {
-            let detectors = of(mutant);
-            assert!(detectors[0].is_real(), "{}", mutant.name());
-            assert!(
-                detectors.is_sorted_by_key(|detector| !detector.is_real()),
-                "{}",
-                mutant.name()
-            );
         }
     }
 }

@@ -5,42 +5,35 @@ use std::fmt;
 use serde::Serialize;
 use unanimo_core::mutants::Mutant;
 
-use super::detector::Detector;
+use super::detector::{Detector, Kind};
 
 /// The result of a campaign.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct KillTable {
     /// The control runs without a bug, which must find nothing.
-    pub without_bug: Vec<MutantRow>,
+    pub(super) without_bug: Vec<MutantRow>,
     /// The mutants, in order.
-    pub rows: Vec<MutantRow>,
+    pub(super) rows: Vec<MutantRow>,
 }
 
 /// The result of one detector for one mutant.
 #[derive(Clone, Debug, Serialize)]
-pub struct MutantRow {
+pub(super) struct MutantRow {
     /// The mutant; None for a control run.
-    pub mutant: Option<String>,
+    pub(super) mutant: Option<String>,
     /// The behaviour that the mutant breaks.
-    pub breaks: &'static str,
-    /// Whether this detector has to find the mutant, because no other detector covers the same part of the
-    /// bug.
-    pub needed: bool,
-    /// Whether runs of real processes have to find the mutant, so that a test does not count.
-    pub runs_needed: bool,
-    /// Whether this detector uses real processes.
-    pub real: bool,
-    /// The run or tests that searched for the mutant.
-    #[serde(rename = "hunt")]
-    pub detector: String,
+    pub(super) breaks: &'static str,
+    pub(super) kind: Kind,
+    /// The run, tests or seeds that searched for the mutant.
+    pub(super) detector: String,
     /// The checkers with their violations, or the tests, that found the mutant.
-    pub caught_by: Option<String>,
+    pub(super) caught_by: Option<String>,
     /// Number of attempts.
-    pub attempts: u64,
+    pub(super) attempts: u64,
     /// Total duration of all attempts.
-    pub seconds: u64,
+    pub(super) seconds: u64,
     /// Why the detector was skipped, or why its result is inconclusive.
-    pub note: Option<String>,
+    pub(super) note: Option<String>,
 }
 
 impl MutantRow {
@@ -48,9 +41,7 @@ impl MutantRow {
         Self {
             mutant: mutant.map(Mutant::name),
             breaks: mutant.map_or("nothing", Mutant::breaks),
-            needed: false,
-            runs_needed: false,
-            real: detector.is_real(),
+            kind: detector.kind(),
             detector: detector.to_string(),
             caught_by: None,
             attempts: 0,
@@ -58,9 +49,7 @@ impl MutantRow {
             note: None,
         }
     }
-}
 
-impl MutantRow {
     /// Whether the result is conclusive, and nothing was found.
     fn is_clean(&self) -> bool {
         self.caught_by.is_none() && self.note.is_none()
@@ -73,16 +62,16 @@ impl KillTable {
         self.without_bug.iter().all(MutantRow::is_clean) && self.escaped().is_empty()
     }
 
-    /// Mutants that were not found, or only partially.
-    pub fn escaped(&self) -> Vec<&str> {
+    /// The mutants that some kind of detector has not found.
+    fn escaped(&self) -> Vec<&str> {
         let mut escaped: Vec<&str> = Vec::new();
         for row in &self.rows {
             let Some(name) = &row.mutant else { continue };
-            let mut same = self.rows.iter().filter(|other| other.mutant == row.mutant);
-            let counts = |other: &&MutantRow| other.real || !other.runs_needed;
-            let caught = same.clone().filter(counts).any(|other| other.caught_by.is_some());
-            let partly = same.any(|other| other.caught_by.is_none() && other.needed);
-            if (!caught || partly) && !escaped.contains(&name.as_str()) {
+            let mut same = self
+                .rows
+                .iter()
+                .filter(|other| (&other.mutant, other.kind) == (&row.mutant, row.kind));
+            if same.all(|other| other.caught_by.is_none()) && !escaped.contains(&name.as_str()) {
                 escaped.push(name);
             }
         }
@@ -104,10 +93,7 @@ impl fmt::Display for KillTable {
             let by = by.map_or_else(|| format!("({nothing})"), ToOwned::to_owned);
             let (breaks, detector, attempts, seconds) =
                 (row.breaks, &row.detector, row.attempts, row.seconds);
-            let mut by = by.replace('|', "/");
-            if row.runs_needed && !row.real {
-                by.push_str(" (additional: does not count)");
-            }
+            let by = by.replace('|', "/");
             writeln!(
                 f,
                 "| {name} | {breaks} | {detector} | {by} | {attempts} | {seconds} |"
@@ -147,19 +133,14 @@ mod tests {
         assert_eq!(table.escaped(), ["M2"]);
         assert!(!table.has_passed());
         table.rows.pop();
-        table.rows[0].needed = true;
-        assert_eq!(table.escaped(), ["M1"]);
-        table.rows.remove(0);
-        assert!(table.has_passed());
         table.without_bug.push(row(None, Some("x")));
         assert!(!table.has_passed());
     }
 
     #[test]
-    fn a_test_does_not_replace_a_required_run_of_real_processes() {
+    fn each_kind_of_detector_has_to_find_the_bug() {
         let row = |detector: Detector, caught_by: Option<&str>| MutantRow {
             caught_by: caught_by.map(ToOwned::to_owned),
-            runs_needed: true,
             ..MutantRow::of(Some(Mutant::M9), &detector)
         };
         let run = || Detector::run("bank", "kill-leader");
@@ -169,7 +150,6 @@ mod tests {
             rows: vec![row(run(), None), row(test(), Some("a test"))],
         };
         assert_eq!(table.escaped(), ["M9"]);
-        assert!(table.to_string().contains("a test (additional: does not count)"));
         table.rows.push(row(run(), Some("agreement")));
         assert!(table.has_passed());
     }
