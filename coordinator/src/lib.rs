@@ -86,6 +86,4 @@ pub use node::SyntheticNode;
 pub use node::{DevError, DevNode, IncomingConnections, Parts, RunError, run, run_from, run_with};
 pub use page::{LocalPage, PageError};
 pub use process::SpanExport;
-#[cfg(feature = "simulation")]
-pub use raft::seed_raft;
 pub use raft::{DiskExecutor, NodeId, StartError};

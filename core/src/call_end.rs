@@ -57,7 +57,7 @@ pub enum CallEnd {
     /// The transaction may have committed, or may still commit.
     Unknown,
     /// The transaction is aborted. A missing answer never proves an abort: only the planted bug M21 returns
-    /// this variant. The bug is planted here so that the client and the simulator share it.
+    /// this variant.
     Aborted,
 }
 

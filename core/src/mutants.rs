@@ -6,8 +6,8 @@
 
 use std::sync::OnceLock;
 
-/// A planted bug. `jepsen-style-tests/README.md` covers the M mutants. The F mutants are for the full-stack
-/// simulation: see `testing/full-stack/README.md`.
+/// A planted bug. `jepsen-style-tests/src/mutants/plan.rs` names the detectors of each. The F mutants are meant
+/// for the full-stack simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs, reason = "`breaks` describes each variant")]
 pub enum Mutant {

@@ -328,9 +328,7 @@ fn a_commit_based_on_a_vote_of_an_earlier_generation_is_not_recorded() {
     assert!(matches!(recorded, CommandResult::Decided(_)), "{recorded:?}");
 }
 
-/// If the Abort raised the witness, the participant would look like an old copy at its next start. The
-/// simulator has a script for this case (`testing/simulation/tests/scripts`: a disk is replaced by a complete
-/// copy).
+/// If the Abort raised the witness, the participant would look like an old copy at its next start.
 #[test]
 fn an_abort_with_a_vote_of_an_earlier_generation_does_not_raise_the_registered_witness() {
     let mut table = DecisionTable::new();

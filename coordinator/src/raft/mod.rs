@@ -83,8 +83,6 @@ mod types;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "simulation")]
-pub use adapter::seeded_random::seed_raft;
 pub(crate) use address_change::AddressMismatch;
 pub(crate) use backup::{BackupContents, BackupPieces, FirstNode, Survivor, SurvivorParts};
 pub(crate) use error::ProposeError;

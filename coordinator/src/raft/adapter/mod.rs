@@ -3,6 +3,4 @@
 
 pub(super) mod convert;
 pub(super) mod runtime;
-#[cfg(feature = "simulation")]
-pub(super) mod seeded_random;
 pub(super) mod type_config;

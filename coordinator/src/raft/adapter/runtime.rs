@@ -14,9 +14,6 @@ use unanimo_journal::DiskExecutor;
 
 use crate::raft::failure::NodeFailure;
 
-#[cfg(feature = "simulation")]
-use super::seeded_random as random;
-
 tokio::task_local! {
     /// The node that the current task belongs to. Tasks that it spawns inherit it.
     static NODE: NodeFailure;
@@ -37,10 +34,7 @@ impl AsyncRuntime for RaftRuntime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    #[cfg(not(feature = "simulation"))]
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    #[cfg(feature = "simulation")]
-    type ThreadLocalRng = random::Generator;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -88,10 +82,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        #[cfg(not(feature = "simulation"))]
-        return TokioRuntime::thread_rng();
-        #[cfg(feature = "simulation")]
-        random::generator()
+        TokioRuntime::thread_rng()
     }
 
     fn new(threads: usize) -> Self {
