@@ -14,7 +14,7 @@ use crate::report::{ReportError, StoredRun, Summary};
 use crate::run::{Plan, RunError, run};
 
 /// Files that are deleted after a successful run, because they would fill a disk within an hour.
-const LARGE_FILES: [&str; 3] = ["history.jsonl", "history.edn", "evidence.json"];
+const LARGE_FILES: [&str; 2] = ["history.jsonl", "evidence.json"];
 
 /// The result of a soak.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -191,7 +191,7 @@ mod tests {
             missing: vec![],
             in_doubt_ms: max.map(|max| Quantiles { p50: 1, p99: 2, max }),
             recovery_ms: None,
-            report: PathBuf::from("report.html"),
+            report: PathBuf::from("report.txt"),
             command: format!("run --seed {seed}"),
         }
     }

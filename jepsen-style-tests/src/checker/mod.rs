@@ -45,7 +45,6 @@ mod transactions;
 mod unnamed;
 
 pub use interface::{Case, Checker, Findings, Verdict, Violation};
-pub(crate) use liveness::in_doubt::BOUND_MS as IN_DOUBT_BOUND_MS;
 
 /// All checkers.
 pub fn all() -> Vec<Box<dyn Checker>> {

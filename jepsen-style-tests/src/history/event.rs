@@ -19,11 +19,10 @@ impl Tx {
     }
 }
 
-/// Part of the error of an operation that its client cancelled on purpose. Stored histories contain this
-/// text.
+/// Part of the error of an operation that its client cancelled on purpose. Checkers look for this text.
 pub(crate) const CLIENT_CANCELLED: &str = "the client went away";
-/// In an error text, separates the first call's unknown outcome from the refusal of its retry. Stored
-/// histories contain this text.
+/// In an error text, separates the first call's unknown outcome from the refusal of its retry. Checkers
+/// look for this text.
 pub(crate) const REFUSED_LATER: &str = "; then it was refused: ";
 
 /// One line of a history.

@@ -23,17 +23,11 @@ pub struct InjectedFault {
     pub fault: String,
     /// Nanoseconds since the history began.
     pub begun_ns: u64,
-    /// When the fault took effect, which is after its targets were chosen. Absent in results of earlier
-    /// versions.
-    #[serde(default)]
+    /// When the fault took effect, which is after its targets were chosen.
     pub in_force_ns: Option<u64>,
     /// When its cause was removed: processes restarted or resumed, links restored. Recovery time starts here.
-    /// Absent in results of earlier versions.
-    #[serde(default)]
     pub healed_ns: Option<u64>,
-    /// Whether a node, participant or database server was restarted or added during the fault. Absent in
-    /// results of earlier versions.
-    #[serde(default)]
+    /// Whether a node, participant or database server was restarted or added during the fault.
     pub has_restarts: Option<bool>,
     /// When the cluster had recovered from this fault: restarted processes have caught up.
     pub ended_ns: u64,
@@ -51,12 +45,6 @@ impl InjectedFault {
     /// The description, followed by the evidence.
     pub(crate) fn with_evidence(&self) -> String {
         format!("{}: {}", self.what, self.evidence.as_deref().unwrap_or_default())
-    }
-
-    /// Fills in `response` from the evidence, for a record written by an earlier version.
-    pub(crate) fn migrate(&mut self) {
-        let described = || Response::from_description(&self.fault, self.evidence.as_deref()?);
-        self.response = self.response.or_else(described);
     }
 }
 

@@ -1,20 +1,18 @@
-//! The report of a run: all files in its folder.
+//! The report of a run, and its summary.
 //!
-//! `history.jsonl` and `evidence.json` are the input, `result.json` has the checkers' findings. The other
-//! files are derived from them and can be regenerated: `history.edn` for Jepsen's tools, the plots, and an
-//! HTML page.
+//! `history.jsonl` and `evidence.json` are the input, and `result.json` has the checkers' findings. From these
+//! and the logs of the processes, [`StoredRun`] writes `report.txt`, which explains a failed run to a person.
+//! The [`Summary`] is what a command prints, as text or as JSON.
 
-mod context;
-mod edn;
-mod lines;
-mod markup;
-mod page;
-mod plots;
+mod first_invalid;
+mod format;
+mod log_excerpt;
+mod operation;
+mod sections;
 mod stored_run;
 mod summary;
 #[cfg(test)]
 mod tests;
-mod words;
 
 use serde::{Deserialize, Serialize};
 

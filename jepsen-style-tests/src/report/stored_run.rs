@@ -1,20 +1,22 @@
 //! Reads a finished run from its folder, and writes its report.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::plots::RunView;
+use super::first_invalid::FirstInvalid;
+use super::format::join_lines;
+use super::log_excerpt::LogExcerpt;
+use super::operation::Operation;
 use super::summary::Summary;
-use super::{RunResult, context, edn, lines, markup, page, plots};
+use super::{RunResult, sections};
 use crate::checker::{self, Case};
 use crate::cluster::Member;
 use crate::evidence::Evidence;
 use crate::history::{History, HistoryError};
-use crate::nemesis::InjectedFault;
 
 /// A finished run, read from its folder.
 pub struct StoredRun {
@@ -61,55 +63,79 @@ impl StoredRun {
 
     /// Reads the files of a run.
     pub fn read(folder: &Path) -> Result<Self, ReportError> {
-        let mut result: RunResult = json(&folder.join("result.json"))?;
-        result.faults.iter_mut().for_each(InjectedFault::migrate);
-        Self::new(folder, result)
+        Self::new(folder, json(&folder.join("result.json"))?)
     }
 
     /// Runs the checkers of this build on the stored history. `faults_missing` stays as the run recorded it.
     pub fn judge(&mut self) {
-        let findings = checker::judge(&self.case());
+        let findings = checker::judge(&Case {
+            history: &self.history,
+            evidence: &self.evidence,
+            faults: &self.result.faults,
+        });
         self.result.verdict =
             RunResult::conclude(&findings, &self.result.faults_missing, &self.result.problems);
         self.result.findings = findings;
     }
 
-    /// Writes the derived files: `result.json`, `history.edn`, the plots and the page.
+    /// Writes `result.json` and `report.txt`.
     pub fn write(&self) -> Result<Summary, ReportError> {
-        let path = self.folder.join("report.html");
-        let report = std::path::absolute(&path).unwrap_or(path);
-        let summary = Summary::of(&self.result, &self.history, &report);
-        let text = serde_json::to_vec_pretty(&self.result).map_err(|source| ReportError::Content {
+        let json = serde_json::to_vec_pretty(&self.result).map_err(|source| ReportError::Content {
             path: self.folder.join("result.json"),
             source,
         })?;
-        self.write_file("result.json", &text)?;
-        let edn = edn::history(&self.history, &self.result.faults);
-        self.write_file("history.edn", edn.as_bytes())?;
-        let view = RunView::new(self.case());
-        let mut drawings = plots::all(&view);
-        let bad = context::first_bad(&view, &self.result.findings);
-        drawings.extend(bad.as_ref().map(|bad| bad.drawing(&view)));
-        for drawing in &drawings {
-            let file = markup::standalone(&drawing.wide);
-            self.write_file(&format!("{}.svg", drawing.name), file.as_bytes())?;
-        }
-        let logs = lines::read(
-            &self.folder.join("data"),
-            self.members(),
-            self.evidence.began_unix_ms,
-            &self.result.faults,
+        self.write_file("result.json", &json)?;
+        let path = self.folder.join("report.txt");
+        let operations = Operation::all_in(&self.history);
+        let summary = Summary::of(
+            &self.result,
+            &operations,
+            std::path::absolute(&path).unwrap_or(path),
         );
-        let page = page::Page {
-            result: &self.result,
-            summary: &summary,
-            view: &view,
-            drawings: &drawings,
-            bad: bad.as_ref(),
-            logs: &logs,
-        };
-        self.write_file("report.html", page.write().as_bytes())?;
+        self.write_file("report.txt", self.report(&summary, &operations).as_bytes())?;
         Ok(summary)
+    }
+
+    fn report(&self, summary: &Summary, operations: &[Operation<'_>]) -> String {
+        let RunResult {
+            findings,
+            faults,
+            layout,
+            seconds,
+            command,
+            ..
+        } = &self.result;
+        let (nodes, participants) = (layout.coordinators, layout.participants);
+        let mut lines = summary.overview();
+        lines.push(format!(
+            "  plan: {seconds} s, coordinators {nodes}, participants {participants}"
+        ));
+        lines.push(format!("  again: {command}"));
+        let mut add_section = |title: &str, body: Vec<String>| {
+            if !body.is_empty() {
+                lines.extend([String::new(), format!("== {title} =="), String::new()]);
+                lines.extend(body);
+            }
+        };
+        if let Some(invalid) = FirstInvalid::find(operations, findings) {
+            add_section(
+                "First invalid operation",
+                sections::first_invalid(&invalid, faults),
+            );
+        }
+        add_section("Checkers", sections::checkers(findings));
+        add_section("Faults", sections::faults(faults, operations));
+        for member in self.members() {
+            let file = format!("data/{member}.log");
+            let excerpt = File::open(self.folder.join(&file))
+                .and_then(|log| LogExcerpt::read(BufReader::new(log), self.evidence.began_unix_ms, faults));
+            let body = match excerpt {
+                Ok(excerpt) => sections::log(&excerpt, faults),
+                Err(error) => vec![format!("The log cannot be read: {error}")],
+            };
+            add_section(&format!("From {file}"), body);
+        }
+        join_lines(&lines) + "\n"
     }
 
     /// All processes, including replaced ones.
@@ -119,14 +145,6 @@ impl StoredRun {
         // Limited, because a damaged file may claim billions of processes.
         let nodes = (1..=last.min(1_000)).map(Member::Coordinator);
         nodes.chain((1..=layout.participants.min(1_000)).map(Member::Participant))
-    }
-
-    fn case(&self) -> Case<'_> {
-        Case {
-            history: &self.history,
-            evidence: &self.evidence,
-            faults: &self.result.faults,
-        }
     }
 
     fn write_file(&self, name: &str, bytes: &[u8]) -> Result<(), ReportError> {
@@ -141,7 +159,7 @@ fn json<T: DeserializeOwned>(path: &Path) -> Result<T, ReportError> {
         source,
     };
     let file = File::open(path).map_err(unusable)?;
-    serde_json::from_reader(io::BufReader::new(file)).map_err(|source| ReportError::Content {
+    serde_json::from_reader(BufReader::new(file)).map_err(|source| ReportError::Content {
         path: path.to_owned(),
         source,
     })

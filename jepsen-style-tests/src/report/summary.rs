@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
 use super::RunResult;
-use super::words::{self, millis, number, pluralize};
+use super::format::{join_lines, verdict};
+use super::operation::{Operation, count_outcomes};
 use crate::checker::{Findings, Verdict};
-use crate::history::{History, Kind};
 
 /// The summary of a run, which `--json` prints in one line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ pub struct Summary {
     pub in_doubt_ms: Option<Quantiles>,
     /// Time from the removal of a fault's cause to the next commit.
     pub recovery_ms: Option<Quantiles>,
-    /// The HTML page.
+    /// The path of `report.txt`.
     pub report: PathBuf,
     /// The command that repeats the plan.
     pub command: String,
@@ -71,18 +71,8 @@ pub struct Quantiles {
 }
 
 impl Summary {
-    /// Summarises a run. `report` is the path of its HTML page.
-    pub(super) fn of(result: &RunResult, history: &History, report: &Path) -> Self {
-        let mut counts: [u64; 3] = [0; 3];
-        let operations = history.operations();
-        for (_, completion) in &operations {
-            match words::outcome_kind(*completion) {
-                Kind::Ok => counts[0] += 1,
-                Kind::Fail => counts[1] += 1,
-                Kind::Info | Kind::Invoke => counts[2] += 1,
-            }
-        }
-        let [ok, fail, info] = counts;
+    pub(super) fn of(result: &RunResult, operations: &[Operation<'_>], report: PathBuf) -> Self {
+        let [ok, fail, info] = count_outcomes(operations);
         let mut faults = BTreeMap::new();
         for fault in result.faults.iter().filter(|fault| fault.evidence.is_some()) {
             *faults.entry(fault.fault.clone()).or_default() += 1;
@@ -101,9 +91,44 @@ impl Summary {
             missing: missing(result),
             in_doubt_ms: quantiles(&result.findings, "in-doubt"),
             recovery_ms: quantiles(&result.findings, "availability"),
-            report: report.to_owned(),
+            report,
             command: result.command.clone(),
         }
+    }
+
+    /// The lines that begin both the report and the text for the terminal.
+    pub(super) fn overview(&self) -> Vec<String> {
+        let Self {
+            operations,
+            ok,
+            fail,
+            info,
+            ..
+        } = self;
+        let faults: Vec<String> = self
+            .faults
+            .iter()
+            .map(|(name, count)| format!("{name} {count}"))
+            .collect();
+        let mut lines = vec![
+            format!("{}: {}, seed {}", verdict(self.verdict), self.workload, self.seed),
+            format!("  {operations} operations: {ok} ok, {fail} fail, {info} info"),
+        ];
+        if !faults.is_empty() {
+            lines.push(format!("  faults: {}", faults.join(", ")));
+        }
+        for (what, times) in [("in doubt", self.in_doubt_ms), ("recovery", self.recovery_ms)] {
+            if let Some(Quantiles { p50, p99, max }) = times {
+                lines.push(format!("  {what}: p50 {p50} ms, p99 {p99} ms, maximum {max} ms"));
+            }
+        }
+        lines.extend(
+            self.faults_missing
+                .iter()
+                .map(|fault| format!("  did not happen: {fault}")),
+        );
+        lines.extend(self.missing.iter().map(|what| format!("  missing: {what}")));
+        lines
     }
 }
 
@@ -119,7 +144,7 @@ fn list_violations(findings: &Findings) -> Vec<ReportedViolation> {
 
 /// Problems of the rig and missing evidence, each prefixed with its source. Missing faults are not
 /// included.
-pub(super) fn missing(result: &RunResult) -> Vec<String> {
+fn missing(result: &RunResult) -> Vec<String> {
     let checkers = result.findings.iter().flat_map(|findings| {
         let with_source = |what: &String| format!("{}: {what}", findings.checker);
         findings.missing.iter().map(with_source).collect::<Vec<_>>()
@@ -147,40 +172,15 @@ fn quantiles(findings: &[Findings], checker: &str) -> Option<Quantiles> {
 /// The text for the terminal.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = words::verdict(self.verdict);
-        writeln!(f, "{verdict}: {}, seed {}", self.workload, self.seed)?;
-        let counts = [self.ok, self.fail, self.info].map(number);
-        let [ok, fail, info] = counts;
-        writeln!(
-            f,
-            "  {}: {ok} ok, {fail} fail, {info} info",
-            pluralize(self.operations, "operation")
-        )?;
-        let faults = self.faults.iter().map(|(name, count)| format!("{name} {count}"));
-        let fault_count = self.faults.values().sum();
-        writeln!(
-            f,
-            "  {}: {}",
-            pluralize(fault_count, "fault"),
-            faults.collect::<Vec<_>>().join(", ")
-        )?;
-        for (what, times) in [("in doubt", self.in_doubt_ms), ("recovery", self.recovery_ms)] {
-            if let Some(Quantiles { p50, p99, max }) = times {
-                let [p50, p99, max] = [p50, p99, max].map(millis);
-                writeln!(f, "  {what}: p50 {p50}, p99 {p99}, maximum {max}")?;
-            }
+        let mut lines = self.overview();
+        for ReportedViolation {
+            checker, kind, what, ..
+        } in &self.violations
+        {
+            lines.push(format!("  violation: {kind} ({checker}): {what}"));
         }
-        for reported in &self.violations {
-            let kind = words::kind(&reported.kind);
-            writeln!(f, "  violation: {kind} ({}): {}", reported.checker, reported.what)?;
-        }
-        for fault in &self.faults_missing {
-            writeln!(f, "  did not happen: {fault}")?;
-        }
-        for missing in &self.missing {
-            writeln!(f, "  missing: {missing}")?;
-        }
-        writeln!(f, "  report: {}", self.report.display())?;
-        write!(f, "  again:  {}", self.command)
+        lines.push(format!("  report: {}", self.report.display()));
+        lines.push(format!("  again:  {}", self.command));
+        f.write_str(&join_lines(&lines))
     }
 }

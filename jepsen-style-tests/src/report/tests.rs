@@ -5,17 +5,15 @@ use std::slice::from_ref;
 
 use unanimo_core::{Timestamp, TransactionId};
 
-use super::plots::RunView;
-use super::plots::plot::LEFT;
-use super::{plots, *};
-use crate::checker::{Case, Violation};
+use super::*;
+use crate::checker::Violation;
 use crate::evidence::{CellEvidence, Evidence, ParticipantEvidence};
 use crate::history::{Action, Answer, Call, Event, History, Kind, Process, Step, Style, Tx};
 
 const MS: u64 = 1_000_000;
 const BEGAN_UNIX_MS: u64 = 1_795_267_792_000;
-/// Text that has to be escaped.
-const HOSTILE: &str = "<script>alert(\"1\")</script>";
+/// Text that would clear a terminal, and forge a line.
+const CONTROLS: &str = "\u{1b}[2J\nvalid: <b>";
 
 fn tx(number: u64) -> Tx {
     Tx(TransactionId::new(Timestamp::from_unix_ms(number), 0))
@@ -58,8 +56,6 @@ impl ReportInput {
             cells: [("a", 40), ("b", 60)]
                 .map(|(cell, number)| (cell.to_owned(), CellEvidence { number, list: vec![] }))
                 .into(),
-            promised: [(tx(1), BEGAN_UNIX_MS + 1_000), (tx(2), BEGAN_UNIX_MS + 2_000)].into(),
-            decision_received_ms: [(tx(1), BEGAN_UNIX_MS + 1_010), (tx(2), BEGAN_UNIX_MS + 3_000)].into(),
             ..ParticipantEvidence::default()
         };
         let evidence = Evidence {
@@ -107,18 +103,17 @@ impl ReportInput {
                 kind,
                 call: call.clone(),
                 answer: (kind == Kind::Ok).then_some(Answer::Committed),
-                error: (kind == Kind::Fail || kind == Kind::Info).then(|| HOSTILE.to_owned()),
+                error: (kind == Kind::Fail || kind == Kind::Info).then(|| CONTROLS.to_owned()),
                 final_answer: None,
             });
         }
     }
 
-    fn view(&self) -> RunView<'_> {
-        RunView::new(Case {
-            history: &self.history,
-            evidence: &self.evidence,
-            faults: &self.result.faults,
-        })
+    fn report(&self) -> String {
+        let folder = tempfile::tempdir().unwrap();
+        let summary = self.write(folder.path());
+        assert_eq!(summary.report, folder.path().join("report.txt"));
+        std::fs::read_to_string(summary.report).unwrap()
     }
 
     /// Writes the files of a run, with its report.
@@ -136,14 +131,14 @@ impl ReportInput {
         )
         .unwrap();
         std::fs::create_dir_all(folder.join("data")).unwrap();
-        let log = format!(
-            "2026-11-21T13:29:52.500000Z  INFO coordinator: long before\n\
-             2026-11-21T13:29:54.100000Z  INFO coordinator: leading {HOSTILE}\n\
+        let log = "\
+             2026-11-21T13:29:52.500000Z  INFO coordinator: long before\n\
+             2026-11-21T13:29:54.100000Z  INFO coordinator: leading \x1b[2J\n\
              2026-11-21T13:29:57.000000Z  WARN raft: timeout after 225ms\n\
              2026-11-21T13:29:57.100000Z  WARN raft: timeout after 31ms\n\
-             2026-11-21T13:29:59.000000Z  INFO coordinator: nothing near\n"
-        );
+             2026-11-21T13:29:59.000000Z  INFO coordinator: nothing near\n";
         std::fs::write(folder.join("data/c1.log"), log).unwrap();
+        std::fs::write(folder.join("data/c2.log"), "").unwrap();
         StoredRun::new(folder, self.result.clone())
             .unwrap()
             .write()
@@ -159,7 +154,7 @@ fn result(layout: Layout) -> RunResult {
         healed_ns: Some(ended_ms * MS),
         has_restarts: None,
         ended_ns: ended_ms * MS,
-        what: format!("{fault} of c1 {HOSTILE}"),
+        what: format!("{fault} of c1"),
         evidence: evidence.map(str::to_owned),
         response: None,
     };
@@ -196,142 +191,34 @@ fn result(layout: Layout) -> RunResult {
     }
 }
 
-/// The value of an attribute in the first tag that contains all these words.
-fn attribute<'a>(svg: &'a str, words: &[&str], name: &str) -> &'a str {
-    let tags = svg.split('<').map(|tag| tag.split('>').next().unwrap());
-    let mut found = tags.filter(|tag| words.iter().all(|word| tag.contains(word)));
-    let tag = found.next().unwrap_or_else(|| panic!("no {words:?} in {svg}"));
-    let from = tag.find(&format!(" {name}=\"")).unwrap() + name.len() + 3;
-    tag[from..].split('"').next().unwrap()
-}
-
-fn drawing(input: &ReportInput, name: &str) -> String {
-    let drawings = plots::all(&input.view());
-    let drawing = drawings.iter().find(|drawing| drawing.name == name).unwrap();
-    drawing.wide.as_str().to_owned()
-}
-
-/// The horizontal position of a time in a plot of 1100 pixels for ten seconds, with a right margin of 14.
-fn x(ms: u64) -> f64 {
-    LEFT + ms as f64 / 10_000.0 * (1100.0 - LEFT - 14.0)
-}
-
 #[track_caller]
-fn assert_near(found: f64, expected: f64) {
-    assert!((found - expected).abs() < 0.06, "{found} is not {expected}");
+fn assert_contains(report: &str, expected: &str) {
+    assert!(report.contains(expected), "{expected:?} is not in\n{report}");
 }
 
+/// `UPDATE_REPORT=1` overwrites the expected report; review the difference.
 #[test]
-fn a_fault_is_shaded_from_start_to_end_and_labelled() {
-    let input = ReportInput::new();
-    for name in ["latency", "rate", "money", "in-doubt", "timeline"] {
-        let svg = drawing(&input, name);
-        let number = |name| {
-            attribute(&svg, &["rect ", "class=\"fault\""], name)
-                .parse::<f64>()
-                .unwrap()
-        };
-        assert_near(number("x"), x(2_000));
-        assert_near(number("x") + number("width"), x(4_000));
-        let unproven = attribute(&svg, &["rect ", "class=\"fault missing\""], "x");
-        assert_near(unproven.parse().unwrap(), x(5_000));
-        assert!(svg.contains(">1 kill-leader</text>") && svg.contains(">2 pause-leader</text>"));
+fn the_report_explains_an_invalid_run() {
+    let mut input = ReportInput::new();
+    // Shares no cell with the audit, so it is no neighbour.
+    input.operation(4, 11, 8_000, 8_010, Kind::Ok, vec![add("y", -1), add("z", 1)]);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/report/invalid_run.txt");
+    if std::env::var_os("UPDATE_REPORT").is_some() {
+        std::fs::write(path, input.report()).unwrap();
     }
+    assert_eq!(input.report(), std::fs::read_to_string(path).unwrap());
 }
 
 #[test]
-fn points_are_at_the_time_and_latency_of_operations() {
-    let svg = drawing(&ReportInput::new(), "latency");
-    let path = attribute(&svg, &["path ", "class=\"ok\""], "d");
-    let points: Vec<(f64, f64)> = path
-        .split('M')
-        .skip(1)
-        .map(|point| {
-            let (x, y) = point.strip_suffix("h0").unwrap().split_once(' ').unwrap();
-            (x.parse().unwrap(), y.parse().unwrap())
-        })
-        .collect();
-    assert_eq!(points.len(), 8);
-    for (index, point) in points.iter().take(7).enumerate() {
-        assert_near(point.0, x((index as u64 + 1) * 1_000));
-    }
-    // The axis covers 1 ms to 10 s in four decades; 100 ms is in the middle, 10 ms one decade below.
-    let [bottom, top] = [">1 ms</text>", ">10 s</text>"].map(|tick| {
-        let before = &svg[..svg.find(tick).unwrap()];
-        let tag = &before[before.rfind("<text").unwrap()..];
-        attribute(&format!("{tag}>"), &["text"], "y")
-            .parse::<f64>()
-            .unwrap()
-            - 4.0
-    });
-    assert_near(points[0].1, (bottom + top) / 2.0);
-    assert_near(points[7].1, bottom - (bottom - top) / 4.0);
-}
-
-#[test]
-fn bars_last_as_long_as_the_operations() {
-    let svg = drawing(&ReportInput::new(), "timeline");
-    let path = attribute(&svg, &["path ", "class=\"info\""], "d");
-    let (from, to) = path.strip_prefix('M').unwrap().split_once('H').unwrap();
-    assert_near(from.split_once(' ').unwrap().0.parse().unwrap(), x(3_000));
-    assert_near(to.parse::<f64>().unwrap() + 0.4, x(10_000));
-}
-
-#[test]
-fn money_that_is_missing_is_drawn_as_bad() {
-    let svg = drawing(&ReportInput::new(), "money");
-    let number = |class: &str, name| {
-        // The first point of each class is in the legend.
-        let after = &svg[svg.find(&format!("sign {class}")).unwrap() + 1..];
-        attribute(after, &["circle", class], name).parse::<f64>().unwrap()
-    };
-    assert_near(number("bad", "cx"), x(8_010));
-    assert_near(number("final", "cx"), x(10_000));
-    // The audit whose total is too low is drawn below the line of the opening total; the final total lies on
-    // that line.
-    assert!(number("bad", "cy") > number("final", "cy") + 1.0);
-    assert_near(
-        number("final", "cy"),
-        attribute(&svg, &["line", "opened"], "y1").parse().unwrap(),
-    );
-}
-
-#[test]
-fn the_page_describes_the_run_and_escapes_untrusted_text() {
+fn the_summary_escapes_control_characters() {
     let folder = tempfile::tempdir().unwrap();
-    let summary = ReportInput::new().write(folder.path());
-    let page = std::fs::read_to_string(folder.path().join("report.html")).unwrap();
-    for expected in [
-        "<b>INVALID</b> A rule was broken: money lost.",
-        "The operation was invoked 2.5 s after the end of 2 pause-leader.",
-        "run --workload bank --seed 7",
-        "it was process 1 and is process 2",
-        "none: unknown whether it had an effect",
-        "leading &lt;script&gt;",
-        "(and 1 more like it)",
-        "1 kill-leader begins",
-        "The first bad operation",
-        "<tr class=\"bad\"><td class=\"number\">8</td>",
-    ] {
-        assert!(page.contains(expected), "{expected:?} is not in the page");
-    }
-    for absent in [
-        "<script",
-        "long before",
-        "nothing near",
-        "http://",
-        "https://",
-        "NaN",
-        "inf\"",
-    ] {
-        let page = page.replace("http://www.w3.org/2000/svg", "");
-        assert!(!page.contains(absent), "{absent:?} is in the page");
-    }
-    for name in ["rate", "latency", "money", "in-doubt", "timeline", "first-bad"] {
-        let svg = std::fs::read_to_string(folder.path().join(format!("{name}.svg"))).unwrap();
-        assert!(svg.contains("</svg>") && svg.contains("prefers-color-scheme") && !svg.contains("<script"));
-    }
-    assert_eq!(summary.report, folder.path().join("report.html"));
+    let mut input = ReportInput::new();
+    input.result.findings[0].violations[0].what = CONTROLS.to_owned();
+    let text = input.write(folder.path()).to_string();
+    assert_contains(
+        &text,
+        r"  violation: money_lost (conservation): \u{1b}[2J\nvalid: <b>",
+    );
 }
 
 #[test]
@@ -387,42 +274,40 @@ fn a_stored_run_can_be_rechecked() {
 }
 
 #[test]
-fn the_response_to_a_fault_is_recovered_from_a_released_result() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut input = ReportInput::new();
-    let fault = &mut input.result.faults[0];
-    fault.fault = "fsync-error".to_owned();
-    fault.evidence = Some("1 calls; process 7 ended by itself, as it must: exit status: 1".to_owned());
-    input.write(folder.path());
-    let mut stored = StoredRun::read(folder.path()).unwrap();
-    stored.judge();
-    stored.write().unwrap();
-    let again: RunResult =
-        serde_json::from_slice(&std::fs::read(folder.path().join("result.json")).unwrap()).unwrap();
-    let fail_stop = again.findings.iter().find(|found| found.checker == "fail-stop");
-    assert_eq!(fail_stop.unwrap().verdict, Verdict::Valid);
-}
-
-#[test]
-fn the_first_bad_operation_is_found_by_its_transaction_too() {
+fn the_first_invalid_operation_is_found_by_its_transaction_too() {
     let mut input = ReportInput::new();
     let violation = &mut input.result.findings[0].violations[0];
     (violation.event, violation.what) = (None, format!("{} has no effect", tx(9)));
-    let view = input.view();
-    let bad = context::first_bad(&view, &input.result.findings).unwrap();
-    let is_bad = |related: &&context::RelatedOperation<'_>| related.relation == context::Relation::Bad;
-    let invocation = bad.around.iter().find(is_bad).unwrap().invocation;
-    assert_eq!(
-        (invocation.call.transaction(), invocation.time_ns),
-        (Some(tx(9)), 3_000 * MS)
+    let report = input.report();
+    assert_contains(
+        &report,
+        &format!("> 3.000 to 10.000  event 17, process 2, transaction {}", tx(9)),
     );
-    let description = bad.describe_faults(&view).unwrap();
-    assert!(
-        description.ends_with("1 kill-leader, 2 pause-leader."),
-        "{description}"
+    assert_contains(
+        &report,
+        "The operation ran during #1 kill-leader, #2 pause-leader.",
     );
     input.result.findings[0].violations[0].what = "something else".to_owned();
-    assert!(context::first_bad(&input.view(), &input.result.findings).is_none());
+    assert!(!input.report().contains("First invalid operation"));
+}
+
+#[test]
+fn only_the_closest_neighbours_are_shown() {
+    let mut input = ReportInput::new();
+    for number in 100..130 {
+        input.operation(
+            4,
+            number,
+            7_800 + number,
+            7_801 + number,
+            Kind::Ok,
+            vec![add("a", 0)],
+        );
+    }
+    let report = input.report();
+    let shown = (100..130).filter(|number| report.contains(&tx(*number).to_string()));
+    // Transaction 9 overlaps the audit, and takes one of the twenty places.
+    assert_eq!(shown.collect::<Vec<_>>(), (111..130).collect::<Vec<_>>());
 }
 
 #[test]
@@ -450,45 +335,14 @@ fn a_run_with_a_missing_fault_is_unknown() {
 }
 
 #[test]
-fn the_edn_history_includes_the_faults() {
-    let input = ReportInput::new();
-    let edn = edn::history(&input.history, &input.result.faults);
-    let lines: Vec<&str> = edn.lines().collect();
-    assert_eq!(
-        lines.len(),
-        input.history.events.len() + 2 * input.result.faults.len()
-    );
-    for (index, line) in lines.iter().enumerate() {
-        assert!(
-            line.starts_with(&format!("{{:index {index}, :time ")) && line.ends_with('}'),
-            "{line}"
-        );
-    }
-    assert_eq!(
-        lines[0],
-        format!(
-            "{{:index 0, :time 1000000000, :type :invoke, :process 0, :f :txn, \
-             :value [[:add \"p1/a\" -1] [:add \"p1/b\" 1]], :tx \"{}\", :style :interactive, :line 0}}",
-            tx(1)
-        )
-    );
-    assert!(edn.contains(":process :nemesis, :f :start-kill-leader"));
-    assert!(edn.contains(":value [[:r \"p1/a\" 40] [:r \"p1/b\" 59]]"));
-    assert!(edn.contains(r#":error "<script>alert(\"1\")</script>""#));
-}
-
-#[test]
 fn an_empty_run_has_a_report() {
-    let folder = tempfile::tempdir().unwrap();
     let mut input = ReportInput::new();
     input.history.events.clear();
     input.evidence = Evidence::default();
     input.result.findings.clear();
     input.result.faults.clear();
     input.result.verdict = Verdict::Unknown;
-    let summary = input.write(folder.path());
-    assert_eq!(summary.operations, 0);
-    let page = std::fs::read_to_string(summary.report).unwrap();
-    assert!(page.contains("A fault did not happen: pause-leader"));
-    assert!(!page.contains("NaN"));
+    let report = input.report();
+    assert_contains(&report, "unknown: bank, seed 7\n  0 operations");
+    assert_contains(&report, "did not happen: pause-leader");
 }

@@ -22,7 +22,7 @@ pub(crate) struct InDoubtTime;
 
 /// The longest time in doubt without a fault. An election takes about a second, and a participant retries its
 /// inquiry at least every few seconds.
-pub(crate) const BOUND_MS: u64 = 10_000;
+const BOUND_MS: u64 = 10_000;
 /// Grace period after a fault, beyond `BOUND_MS`, in which processes reconnect.
 const SETTLE_MS: u64 = 1_000;
 /// Time excused for the election after the loss of a node, in addition to `BOUND_MS`.
