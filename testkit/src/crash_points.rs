@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use unanimo_participant::shared_journal::SharedJournal;
 use unanimo_participant::{
@@ -67,12 +67,12 @@ impl Gate {
 }
 
 impl CrashTrigger {
-    pub(crate) fn arm(&self, point: Option<Point>) {
-        *self.lock() = point;
+    pub(crate) fn arm(&self, point: Point) {
+        *self.armed.lock() = Some(point);
     }
 
     pub(crate) fn is_armed(&self) -> bool {
-        self.lock().is_some()
+        self.armed.lock().is_some()
     }
 
     /// Sets the gate at which the next matching call blocks; None removes it.
@@ -88,16 +88,7 @@ impl CrashTrigger {
 
     /// Disarms this crash point. True if it was armed.
     fn trigger(&self, point: Point) -> bool {
-        let mut armed = self.lock();
-        let is_set = *armed == Some(point);
-        if is_set {
-            *armed = None;
-        }
-        is_set
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Point>> {
-        self.armed.lock()
+        self.armed.lock().take_if(|armed| *armed == point).is_some()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::Service;
 use crate::matrix::{Cell, Matrix, Row};
-use crate::rule::{ExpectedEffects, Rule};
+use crate::rule::{ExpectedEffects, Rule, prepare_operation};
 use crate::run::Run;
 use crate::schedule::Schedule;
 
@@ -23,27 +23,26 @@ pub fn test<S: Service>(fresh: impl Fn() -> S) -> Matrix {
         Ok(expected) => expected,
         Err(why) => panic!("the operation cannot be committed even without a fault: {why}"),
     };
-    let row = |rule: Rule| {
+    let row = |rule: &Rule<S>| {
         let baseline = BaselineRun::new(&fresh, rule, &expected);
         Row {
-            rule: rule.name(),
+            rule: rule.name,
             cells: Schedule::ALL
                 .into_iter()
-                .map(|schedule| evaluate_cell(&fresh, rule, schedule, &expected, &baseline))
+                .map(|(schedule, _)| evaluate_cell(&fresh, rule, schedule, &expected, &baseline))
                 .collect(),
         }
     };
     Matrix {
-        schedules: Schedule::ALL.into_iter().map(Schedule::name).collect(),
-        rows: Rule::ALL.into_iter().map(row).collect(),
+        schedules: Schedule::ALL.map(|(_, name)| name).into(),
+        rows: Rule::all().iter().map(row).collect(),
     }
 }
 
 fn measure_effects<S: Service>(fresh: &impl Fn() -> S) -> Result<ExpectedEffects, String> {
     let mut run = Run::new(fresh(), Schedule::Baseline, 0);
     let before = run.effects()?;
-    let operation = run.operations.operation.clone();
-    run.yes(1, &operation, "with fresh data")?;
+    prepare_operation(&mut run)?;
     run.commit(1)?;
     let after = run.effects()?;
     if before == after {
@@ -60,7 +59,7 @@ struct BaselineRun {
 }
 
 impl BaselineRun {
-    fn new<S: Service>(fresh: &impl Fn() -> S, rule: Rule, expected: &ExpectedEffects) -> Self {
+    fn new<S: Service>(fresh: &impl Fn() -> S, rule: &Rule<S>, expected: &ExpectedEffects) -> Self {
         let trial = || {
             let mut run = Run::new(fresh(), Schedule::Baseline, 0);
             let cell = test_rule(&mut run, rule, expected);
@@ -68,7 +67,7 @@ impl BaselineRun {
             Self { cell, writes }
         };
         let mut baseline = trial();
-        for _ in 1..rule.trials() {
+        for _ in 1..rule.trials {
             if !matches!(baseline.cell, Cell::Failed(_)) {
                 break;
             }
@@ -80,12 +79,12 @@ impl BaselineRun {
 
 fn evaluate_cell<S: Service>(
     fresh: &impl Fn() -> S,
-    rule: Rule,
+    rule: &Rule<S>,
     schedule: Schedule,
     expected: &ExpectedEffects,
     baseline: &BaselineRun,
 ) -> Cell {
-    if !rule.is_relevant(schedule) {
+    if !(rule.is_relevant)(schedule) {
         return Cell::NotApplicable;
     }
     let cut_at_each = |writes: u64, cuts: &[PowerCut<S>]| match &baseline.cell {
@@ -113,11 +112,11 @@ fn evaluate_cell<S: Service>(
     }
 }
 
-fn test_rule<S: Service>(run: &mut Run<S>, rule: Rule, expected: &ExpectedEffects) -> Cell {
-    if !rule.applies(run) {
+fn test_rule<S: Service>(run: &mut Run<S>, rule: &Rule<S>, expected: &ExpectedEffects) -> Cell {
+    if !(rule.applies)(&run.operations) {
         return Cell::NotApplicable;
     }
-    match rule.test(run, expected) {
+    match (rule.test)(run, expected).and_then(|()| run.finish()) {
         Err(why) => Cell::Failed(why),
         Ok(()) if run.was_reached() => Cell::Passed,
         Ok(()) => Cell::NotReached,
@@ -127,7 +126,7 @@ fn test_rule<S: Service>(run: &mut Run<S>, rule: Rule, expected: &ExpectedEffect
 /// Repeats the baseline run once for each of its writes and each way of cutting the power there.
 fn test_at_every_write<S: Service>(
     fresh: &impl Fn() -> S,
-    rule: Rule,
+    rule: &Rule<S>,
     schedule: Schedule,
     expected: &ExpectedEffects,
     writes: u64,

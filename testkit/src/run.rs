@@ -11,7 +11,7 @@ use unanimo_table::MemoryTable;
 
 use crate::crash_points::{Gate, Point};
 use crate::running_service::{
-    Answer, CallResult, Message, OvertakenPrepare, RunningService, World, transaction,
+    Answer, CallResult, Message, Outage, OvertakenPrepare, RunningService, World, transaction,
 };
 use crate::schedule::Schedule;
 use crate::{Operations, Service, Storage};
@@ -79,7 +79,7 @@ impl<S: Service> Run<S> {
 
     fn arm_trigger(&mut self) {
         if let Schedule::At(point) = self.schedule {
-            self.world.crash_trigger.arm(Some(point));
+            self.world.crash_trigger.arm(point);
             self.trigger_armed = true;
         }
     }
@@ -151,10 +151,12 @@ impl<S: Service> Run<S> {
         self.world.storage.crash(self.seed);
     }
 
-    /// Restarts after a failure of the resource manager. Returns an error unless a power cut explains the
-    /// failure, because in production such a failure ends the service's process.
-    fn crash_after_failure(&mut self, error: &str) -> Result<(), String> {
-        if !self.world.storage.is_off() {
+    /// Prepares the restart after an outage. A failure of the resource manager is an error unless a power cut
+    /// explains it, because in production such a failure ends the service's process.
+    fn crash_after(&mut self, outage: Outage) -> Result<(), String> {
+        if let Outage::Failure(error) = outage
+            && !self.world.storage.is_off()
+        {
             return Err(format!(
                 "the resource manager stopped the participant without a power cut: {error}"
             ));
@@ -173,8 +175,7 @@ impl<S: Service> Run<S> {
                     self.running = Some(running);
                     self.answer_inquiries()?;
                 }
-                CallResult::Crashed => self.crash(),
-                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
+                CallResult::Down(outage) => self.crash_after(outage)?,
                 // A start may fail because the power was cut during it, so the error counts as permanent only
                 // after five attempts.
                 CallResult::Refused(why) if attempts >= 5 => return Err(why),
@@ -191,10 +192,8 @@ impl<S: Service> Run<S> {
     fn answer_inquiries(&mut self) -> Result<(), String> {
         for number in self.released.clone() {
             let Some(running) = &mut self.running else { break };
-            match running.send(&Message::Abort(number)) {
-                CallResult::Crashed => self.crash(),
-                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
-                CallResult::Answered(_) | CallResult::Refused(_) => {}
+            if let CallResult::Down(outage) = running.send(&Message::Abort(number)) {
+                self.crash_after(outage)?;
             }
         }
         Ok(())
@@ -206,8 +205,7 @@ impl<S: Service> Run<S> {
         for _ in 0..ATTEMPTS {
             match self.ensure_running()?.send(&message) {
                 CallResult::Answered(answer) => return self.handle_answer(message, answer),
-                CallResult::Crashed => self.crash(),
-                CallResult::Stopped(error) => self.crash_after_failure(&error)?,
+                CallResult::Down(outage) => self.crash_after(outage)?,
                 CallResult::Refused(why) => {
                     refusal = why;
                     let power_is_off = self.world.storage.is_off();
@@ -239,7 +237,7 @@ impl<S: Service> Run<S> {
                         "{message:?} was accepted, but its duplicate was refused: {why}"
                     ));
                 }
-                CallResult::Crashed | CallResult::Stopped(_) => {
+                CallResult::Down(_) => {
                     return Err("the participant stopped on a duplicate message".to_owned());
                 }
             }
@@ -269,19 +267,12 @@ impl<S: Service> Run<S> {
         self.schedule.waits_for_a_promise() && !self.trigger_armed && self.interventions == 0
     }
 
-    /// Sends a Prepare, blocks the resource manager at `point`, and meanwhile sends the Abort. The Abort is
-    /// retried until it is acknowledged, regardless of the result of the Prepare.
-    pub(crate) fn abort_during_call(
-        &mut self,
-        number: u8,
-        operation: &Bytes,
-        point: Point,
-    ) -> Result<(), String> {
+    /// Prepares `operation`, blocks the resource manager at `point`, and meanwhile sends the Abort. The Abort
+    /// is retried until it is acknowledged, regardless of the result of the Prepare.
+    pub(crate) fn abort_during_call(&mut self, number: u8, point: Point) -> Result<(), String> {
         let gate = Gate::at(point);
-        let (prepare, abort) = (
-            Message::Prepare(number, operation.clone()),
-            Message::Abort(number),
-        );
+        let prepare = Message::Prepare(number, self.operations.operation.clone());
+        let abort = Message::Abort(number);
         self.ensure_running()?;
         self.world.crash_trigger.set_gate(Some(Arc::clone(&gate)));
         let ended = self.ensure_running()?.send_overtaking(&prepare, &abort, &gate);
@@ -296,27 +287,23 @@ impl<S: Service> Run<S> {
                 }
                 self.handle_answer(abort, Answer::Acknowledged).map(drop)
             }
-            CallResult::Crashed => {
-                self.crash();
-                self.abort(number)
-            }
-            CallResult::Stopped(error) => {
-                self.crash_after_failure(&error)?;
+            CallResult::Down(outage) => {
+                self.crash_after(outage)?;
                 self.abort(number)
             }
             CallResult::Refused(_) => self.abort(number),
         }
     }
 
-    pub(crate) fn prepare(&mut self, number: u8, operation: &Bytes) -> Result<Vote, String> {
-        match self.send(Message::Prepare(number, operation.clone()))? {
+    pub(crate) fn prepare(&mut self, number: u8, operation: Bytes) -> Result<Vote, String> {
+        match self.send(Message::Prepare(number, operation))? {
             Answer::Voted(vote) => Ok(vote),
             Answer::Acknowledged => Err("a Prepare got an acknowledgement instead of a vote".to_owned()),
         }
     }
 
     /// Prepares an operation that has to succeed.
-    pub(crate) fn yes(&mut self, number: u8, operation: &Bytes, when: &str) -> Result<(), String> {
+    pub(crate) fn yes(&mut self, number: u8, operation: Bytes, when: &str) -> Result<(), String> {
         match self.prepare(number, operation)? {
             Vote::Yes | Vote::YesWith(_) => Ok(()),
             other => Err(format!("{when}: voted {other}")),
@@ -324,7 +311,7 @@ impl<S: Service> Run<S> {
     }
 
     /// Prepares an operation that has to be refused.
-    pub(crate) fn no(&mut self, number: u8, operation: &Bytes, when: &str) -> Result<(), String> {
+    pub(crate) fn no(&mut self, number: u8, operation: Bytes, when: &str) -> Result<(), String> {
         match self.prepare(number, operation)? {
             Vote::No { .. } => Ok(()),
             other => Err(format!("{when}: voted {other}")),
@@ -335,8 +322,9 @@ impl<S: Service> Run<S> {
         self.send(Message::Commit(number)).map(drop)
     }
 
-    /// Commits while many operations wait for resources that the transaction holds.
-    pub(crate) fn commit_contended(&mut self, number: u8, rival: &Bytes) -> Result<(), String> {
+    /// Commits while many copies of `rival` wait for resources that the transaction holds.
+    pub(crate) fn commit_contended(&mut self, number: u8) -> Result<(), String> {
+        let rival = self.operations.rival.clone();
         let others = (100..100 + CONCURRENT_OPERATIONS).map(|other| {
             let prepare = Message::Prepare(other, rival.clone());
             (prepare, Message::Abort(other))
@@ -354,7 +342,7 @@ impl<S: Service> Run<S> {
             CallResult::Refused(why) => Err(format!(
                 "a commit with {CONCURRENT_OPERATIONS} concurrent operations did not complete: {why}"
             )),
-            CallResult::Crashed | CallResult::Stopped(_) => Err(format!(
+            CallResult::Down(_) => Err(format!(
                 "the participant stopped during a commit with {CONCURRENT_OPERATIONS} concurrent operations"
             )),
         }
@@ -397,7 +385,7 @@ impl<S: Service> Run<S> {
             self.interventions += self.sent.len() as u32;
             for (message, _) in self.sent.clone().into_iter().rev() {
                 // Any reply is allowed: a Prepare of a finished transaction may be answered with either vote.
-                if let CallResult::Crashed | CallResult::Stopped(_) = self.ensure_running()?.send(&message) {
+                if let CallResult::Down(_) = self.ensure_running()?.send(&message) {
                     return Err(format!(
                         "the participant stopped on a late duplicate of {message:?}"
                     ));

@@ -54,10 +54,14 @@ pub(crate) enum CallResult<T> {
     Answered(T),
     /// A temporary refusal; the caller has to retry.
     Refused(String),
-    /// The power was cut.
-    Crashed,
+    /// The participant has to be restarted.
+    Down(Outage),
+}
+
+pub(crate) enum Outage {
+    PowerCut,
     /// The participant has stopped, because the resource manager reported this failure of its storage.
-    Stopped(String),
+    Failure(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +141,7 @@ impl<M: ResourceManager> RunningService<M> {
             }
         });
         let (participant, manager) = match started {
-            None => return Ok(CallResult::Crashed),
+            None => return Ok(CallResult::Down(Outage::PowerCut)),
             Some(Ok(Ok(started))) => started,
             Some(Ok(Err(why))) => return Ok(CallResult::Refused(why)),
             Some(Err(_)) => {
@@ -277,10 +281,10 @@ async fn until_crashed<T>(
 ) -> CallResult<T> {
     tokio::select! {
         biased;
-        _ = crashed.wait_for(|crashed| *crashed) => CallResult::Crashed,
+        _ = crashed.wait_for(|crashed| *crashed) => CallResult::Down(Outage::PowerCut),
         reason = participant.stopped() => match reason {
-            StopReason::ResourceManagerFailed { source } => CallResult::Stopped(error_chain(&*source)),
-            _ => CallResult::Crashed,
+            StopReason::ResourceManagerFailed { source } => CallResult::Down(Outage::Failure(error_chain(&*source))),
+            _ => CallResult::Down(Outage::PowerCut),
         },
         answered = timeout(TIMEOUT, call) => match answered {
             Ok(Ok(answer)) => CallResult::Answered(answer),

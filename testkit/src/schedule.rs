@@ -21,49 +21,28 @@ pub(crate) enum Schedule {
 }
 
 impl Schedule {
-    pub(crate) const ALL: [Self; 18] = [
-        Self::Baseline,
-        Self::Duplicates,
-        Self::LateDuplicates,
-        Self::AfterAnswers,
-        Self::At(Point::Before(Call::Prepare)),
-        Self::At(Point::After(Call::Prepare)),
-        Self::At(Point::Before(Call::Vote)),
-        Self::At(Point::After(Call::Vote)),
-        Self::At(Point::Before(Call::Commit)),
-        Self::At(Point::After(Call::Commit)),
-        Self::At(Point::Before(Call::Abort)),
-        Self::At(Point::After(Call::Abort)),
-        Self::At(Point::Before(Call::Restore)),
-        Self::At(Point::After(Call::Restore)),
-        Self::At(Point::Before(Call::Prepared)),
-        Self::At(Point::After(Call::Prepared)),
-        Self::JournalWrites,
-        Self::TableWrites,
+    /// All schedules, with their names.
+    #[rustfmt::skip]
+    pub(crate) const ALL: [(Self, &str); 18] = [
+        (Self::Baseline, "nothing besides"),
+        (Self::Duplicates, "every message twice"),
+        (Self::LateDuplicates, "every message again at the end, in reverse"),
+        (Self::AfterAnswers, "crash after every answer"),
+        (Self::At(Point::Before(Call::Prepare)), "crash before prepare"),
+        (Self::At(Point::After(Call::Prepare)), "crash after prepare"),
+        (Self::At(Point::Before(Call::Vote)), "crash before vote"),
+        (Self::At(Point::After(Call::Vote)), "crash after vote"),
+        (Self::At(Point::Before(Call::Commit)), "crash before commit"),
+        (Self::At(Point::After(Call::Commit)), "crash after commit"),
+        (Self::At(Point::Before(Call::Abort)), "crash before abort"),
+        (Self::At(Point::After(Call::Abort)), "crash after abort"),
+        (Self::At(Point::Before(Call::Restore)), "crash before restore"),
+        (Self::At(Point::After(Call::Restore)), "crash after restore"),
+        (Self::At(Point::Before(Call::Prepared)), "crash before prepared, at a start after a promise"),
+        (Self::At(Point::After(Call::Prepared)), "crash after prepared, at a start after a promise"),
+        (Self::JournalWrites, "crash at every write of the participant"),
+        (Self::TableWrites, "crash at every write of the service"),
     ];
-
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Baseline => "nothing besides",
-            Self::Duplicates => "every message twice",
-            Self::LateDuplicates => "every message again at the end, in reverse",
-            Self::AfterAnswers => "crash after every answer",
-            Self::At(Point::Before(Call::Prepare)) => "crash before prepare",
-            Self::At(Point::After(Call::Prepare)) => "crash after prepare",
-            Self::At(Point::Before(Call::Vote)) => "crash before vote",
-            Self::At(Point::After(Call::Vote)) => "crash after vote",
-            Self::At(Point::Before(Call::Commit)) => "crash before commit",
-            Self::At(Point::After(Call::Commit)) => "crash after commit",
-            Self::At(Point::Before(Call::Abort)) => "crash before abort",
-            Self::At(Point::After(Call::Abort)) => "crash after abort",
-            Self::At(Point::Before(Call::Restore)) => "crash before restore",
-            Self::At(Point::After(Call::Restore)) => "crash after restore",
-            Self::At(Point::Before(Call::Prepared)) => "crash before prepared, at a start after a promise",
-            Self::At(Point::After(Call::Prepared)) => "crash after prepared, at a start after a promise",
-            Self::JournalWrites => "crash at every write of the participant",
-            Self::TableWrites => "crash at every write of the service",
-        }
-    }
 
     /// Whether the schedule has no crash.
     pub(crate) const fn has_no_crash(self) -> bool {
