@@ -51,6 +51,12 @@ async fn expect_locked(peer: &Peer, counter: &str) -> Result {
         .map(drop)
 }
 
+/// Commits the branch, and checks that the counter is then unlocked at 1.
+async fn commit_and_check(peer: &Peer, counter: &str, branch: &Branch) -> Result {
+    branch.commit(peer).await?;
+    expect_value(peer, counter, 1).await
+}
+
 /// Returns a new counter, and a branch that has promised to add to it.
 async fn promise(peer: &Peer) -> Result<(String, Branch)> {
     let counter = random_id();
@@ -130,8 +136,7 @@ async fn repeated(peer: &Peer) -> Result {
         knows_commit,
         "after the commit the vote is not a Yes that says COMMITTED, but {vote:?}"
     );
-    branch.commit(peer).await?;
-    expect_value(peer, &counter, 1).await?;
+    commit_and_check(peer, &counter, &branch).await?;
 
     // A late Abort must not release the lock of the counter's next holder.
     let (first, next) = (Branch::add(peer, &counter), Branch::add(peer, &counter));
@@ -153,15 +158,14 @@ async fn tombstone(peer: &Peer) -> Result {
         .await?;
     aborted.abort(peer).await?;
 
-    aborted
-        .expect_no(peer, "after the Abort of a promise", None)
-        .await?;
-    overtaken
-        .expect_no(peer, "after an Abort that came first", None)
-        .await?;
-    busy.expect_no(peer, "after a No because of a lock", None).await?;
-    lost.expect_no(peer, "after a No to a Prepare without an operation", None)
-        .await?;
+    for (branch, situation) in [
+        (aborted, "after the Abort of a promise"),
+        (overtaken, "after an Abort that came first"),
+        (busy, "after a No because of a lock"),
+        (lost, "after a No to a Prepare without an operation"),
+    ] {
+        branch.expect_no(peer, situation, None).await?;
+    }
     expect_value(peer, &counter, 0).await
 }
 
@@ -211,52 +215,22 @@ async fn violation(peer: &Peer) -> Result {
 
 async fn misdirected(peer: &Peer) -> Result {
     let (counter, branch) = promise(peer).await?;
-    let strangers = [
-        (
-            "participant",
-            Branch {
-                participant: "nobody".into(),
-                ..branch.clone()
-            },
-            WrongTarget,
-        ),
-        (
-            "cluster",
-            Branch {
-                cluster: "other",
-                ..branch.clone()
-            },
-            WrongCluster,
-        ),
-        (
-            "identity",
-            Branch {
-                identity: "0123456789abcdef0123456789abcdef",
-                ..branch.clone()
-            },
-            WrongCluster,
-        ),
-    ];
-    for (what, stranger, reason) in strangers {
-        expect_refusal(
-            stranger.prepare(peer).await,
-            &format!("a Prepare for another {what}"),
-            reason,
-        )?;
-        expect_refusal(
-            stranger.commit(peer).await,
-            &format!("a Commit for another {what}"),
-            reason,
-        )?;
-        expect_refusal(
-            stranger.abort(peer).await,
-            &format!("an Abort for another {what}"),
-            reason,
-        )?;
+    let [mut participant, mut cluster, mut identity] = [(); 3].map(|()| branch.clone());
+    participant.participant = "nobody".into();
+    cluster.cluster = "other";
+    identity.identity = "0123456789abcdef0123456789abcdef";
+    for (what, stranger, reason) in [
+        ("participant", participant, WrongTarget),
+        ("cluster", cluster, WrongCluster),
+        ("identity", identity, WrongCluster),
+    ] {
+        let call = |message| format!("{message} for another {what}");
+        expect_refusal(stranger.prepare(peer).await, &call("a Prepare"), reason)?;
+        expect_refusal(stranger.commit(peer).await, &call("a Commit"), reason)?;
+        expect_refusal(stranger.abort(peer).await, &call("an Abort"), reason)?;
     }
     expect_locked(peer, &counter).await?;
-    branch.commit(peer).await?;
-    expect_value(peer, &counter, 1).await
+    commit_and_check(peer, &counter, &branch).await
 }
 
 /// Waits for the next inquiry about the branch, and checks it.
@@ -277,11 +251,12 @@ async fn await_inquiry(peer: &Peer, branch: &Branch) -> Result {
     Ok(())
 }
 
-fn answer(peer: &Peer, branch: &Branch, answer: Answer) {
-    peer.coordinator
-        .state()
-        .answers
-        .insert(branch.transaction.clone(), answer);
+/// Waits for an inquiry about the branch, and gives this answer to all later ones.
+async fn answer_inquiry(peer: &Peer, branch: &Branch, answer: Answer) -> Result {
+    await_inquiry(peer, branch).await?;
+    let mut state = peer.coordinator.state();
+    state.answers.insert(branch.transaction.clone(), answer);
+    Ok(())
 }
 
 async fn in_doubt(peer: &Peer) -> Result {
@@ -292,12 +267,11 @@ async fn in_doubt(peer: &Peer) -> Result {
     };
     branch.expect_yes(peer, 1).await?;
     let promised = Instant::now();
-    await_inquiry(peer, &branch).await?;
     let refused = v1::InquiryRefused {
         reason: "UNKNOWN_PARTICIPANT".into(),
         message: "the kit refuses".into(),
     };
-    answer(peer, &branch, Answer::Refused(refused));
+    answer_inquiry(peer, &branch, Answer::Refused(refused)).await?;
     await_inquiry(peer, &branch).await?;
     // The participant handles the answer to one inquiry before it sends the next.
     loop {
@@ -307,8 +281,7 @@ async fn in_doubt(peer: &Peer) -> Result {
             break;
         }
     }
-    branch.commit(peer).await?;
-    expect_value(peer, &counter, 1).await
+    commit_and_check(peer, &counter, &branch).await
 }
 
 fn aborted() -> Answer {
@@ -324,13 +297,11 @@ fn aborted() -> Answer {
 async fn inquiry(peer: &Peer) -> Result {
     for (decision, value) in [(Answer::Committed(v1::Committed::default()), 1), (aborted(), 0)] {
         let (counter, branch) = promise(peer).await?;
-        await_inquiry(peer, &branch).await?;
-        answer(peer, &branch, decision);
+        answer_inquiry(peer, &branch, decision).await?;
         poll(PATIENCE, async || expect_value(peer, &counter, value).await).await?;
         // The leader delivers a decision until it is acknowledged, even to a member that has inquired.
         if value == 1 {
-            branch.commit(peer).await?;
-            expect_value(peer, &counter, value).await?;
+            commit_and_check(peer, &counter, &branch).await?;
         }
     }
     Ok(())
@@ -360,8 +331,7 @@ async fn watermark(peer: &Peer) -> Result {
     late.abort(peer).await?;
     expect_value(peer, &free, 0).await?;
     expect_locked(peer, &promised).await?;
-    branch.commit(peer).await?;
-    expect_value(peer, &promised, 1).await
+    commit_and_check(peer, &promised, &branch).await
 }
 
 async fn restart(peer: &mut Peer) -> Result {
@@ -387,11 +357,9 @@ async fn restart(peer: &mut Peer) -> Result {
     expect_locked(peer, &told_counter).await?;
     told.without_operation().expect_yes(peer, 1).await?;
     for (counter, branch) in [(told_counter, told), (committed_counter, committed)] {
-        branch.commit(peer).await?;
-        expect_value(peer, &counter, 1).await?;
+        commit_and_check(peer, &counter, &branch).await?;
     }
-    await_inquiry(peer, &asked).await?;
-    answer(peer, &asked, aborted());
+    answer_inquiry(peer, &asked, aborted()).await?;
     poll(PATIENCE, async || expect_value(peer, &asked_counter, 0).await).await
 }
 

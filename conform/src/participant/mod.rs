@@ -3,6 +3,9 @@
 //! The kit plays the cluster, so it can send the late, repeated and contradictory messages that a real one sends only after
 //! rare faults. The test participant keeps counters. An operation adds 1 to a counter, and has the new value as its result, so
 //! the kit reads a counter with a transaction that it aborts.
+//!
+//! `unanimo-testkit` has the opposite subject: it trusts the participant library, and tests the store below
+//! it. It links that library, so this kit cannot build on it and remain independent of what it judges.
 
 mod branch;
 mod cases;
