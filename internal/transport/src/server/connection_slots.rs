@@ -13,9 +13,11 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 use unanimo_trace::LogLimiter;
 
-use super::LOG_INTERVAL;
+/// A server logs each kind of refusal once in this interval, because any peer can cause refusals.
+pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One address may always have this many unfinished connections, even on a server with a low limit: browsers
 /// preconnect.

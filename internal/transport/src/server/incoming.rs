@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use tonic::transport::server::Connected as _;
 use unanimo_trace::LogLimiter;
 
-use super::{Acceptor, LOG_INTERVAL};
+use super::Acceptor;
+use super::connection_slots::LOG_INTERVAL;
 use crate::tls::{HandshakeError, accept};
 use crate::{Connection, Credentials, PlainText, Socket};
 

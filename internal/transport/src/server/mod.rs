@@ -30,15 +30,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use unanimo_trace::LogLimiter;
 
-use self::connection_slots::ConnectionSlots;
+use self::connection_slots::{ConnectionSlots, LOG_INTERVAL};
 use crate::{Connection, PlainText};
 
 /// Backoff after a failed accept, for example when file descriptors have run out. The connection stays in the
 /// queue, so an immediate retry would spin.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-
-/// A server logs each kind of refusal once in this interval, because any peer can cause refusals.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Accepts the connections of one server.
 ///
