@@ -11,8 +11,14 @@ use std::collections::HashMap;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
 
-use super::target::DEFAULTS;
 use crate::loan::mariadb::READ_IDENTITY;
+
+/// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all
+/// its rows, and text is UTF-8, as the driver assumes. `set names` would also replace a UTF-8 collation that
+/// the server has chosen.
+pub const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
+     character_set_client = utf8mb4, character_set_results = utf8mb4, \
+     collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
 
 /// The statements that restore a session as it was after its login.
 pub struct Baseline {

@@ -10,7 +10,7 @@ use super::server_error::ServerError;
 use super::target::{ConnectionError, Target};
 use super::tls::{TlsError, tls};
 use super::tls_files::split_url;
-use super::url_settings::{DriverUrl, KNOWN_SETTINGS, split_query, translate};
+use super::url_settings::{DriverUrl, KNOWN_SETTINGS, RefusedSetting, split_query, translate};
 use crate::spelling::{MYSQL_FORM, SpellingError, has_password, recognize};
 use crate::sql::Dialect;
 
@@ -77,7 +77,8 @@ pub fn parse(
         url,
         connect_timeout,
         setup,
-    } = translate(&url, issuers.is_some())?;
+    } = translate(&url, issuers.is_some())
+        .map_err(|RefusedSetting { name, remedy }| ConnectError::Setting { name, remedy })?;
     let opts = Opts::from_url(&url).map_err(|error| explain(error, &given))?;
     let database = opts.db_name().filter(|name| !name.is_empty());
     let database = database.ok_or(ConnectError::NoDatabase)?.to_owned();

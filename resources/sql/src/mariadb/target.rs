@@ -16,6 +16,7 @@ use unanimo_dial::{ClientCertificate, HostAddresses, TrustCache, explain_certifi
 use unanimo_values::{error_chain, normalize_pem, panic_text, trim_secret};
 
 use super::baseline::Baseline;
+pub use super::baseline::DEFAULTS;
 use super::tls::{read_identity, with_system_roots};
 use crate::check::{MARIADB_SETTINGS, refuse};
 use crate::redact::secret_file;
@@ -24,13 +25,6 @@ use crate::redact::secret_file;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Idle time before the first TCP keepalive probe, which detects a dead server.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// Restores defaults that a server may have changed: a commit begins no new transaction, a query returns all
-/// its rows, and text is UTF-8, as the driver assumes. `set names` would also replace a UTF-8 collation that
-/// the server has chosen.
-pub const DEFAULTS: &str = "set completion_type = no_chain, sql_select_limit = 18446744073709551615, \
-     character_set_client = utf8mb4, character_set_results = utf8mb4, \
-     collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_general_ci')";
 
 /// Ends the remedy for a certificate from an unknown issuer.
 const CA_SETTING: &str = "`ssl_ca` or the option `issuers`. From version 11.4 on, a server without `ssl_cert` generates a certificate that \

@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
-use super::connection_string::ConnectError;
-
 /// A URL for the driver, and the settings that the driver lacks.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct DriverUrl {
@@ -19,6 +17,13 @@ pub(super) struct DriverUrl {
     pub(super) connect_timeout: Option<Duration>,
     /// Statements that each new session runs first.
     pub(super) setup: Vec<String>,
+}
+
+/// A setting that asks for something that the library does not do.
+#[derive(Debug)]
+pub(super) struct RefusedSetting {
+    pub(super) name: String,
+    pub(super) remedy: &'static str,
 }
 
 const PLAIN: &[&str] = &["require_ssl=false"];
@@ -40,7 +45,7 @@ pub(super) fn split_query(url: &str) -> Option<(&str, &str)> {
 
 /// Translates a URL. `has_issuers` is whether a CA file is configured: then the certificate is checked even
 /// with `ssl-mode=REQUIRED`.
-pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, ConnectError> {
+pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, RefusedSetting> {
     let Some((base, query)) = split_query(url) else {
         let url = url.to_owned();
         return Ok(DriverUrl {
@@ -52,7 +57,7 @@ pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, Conne
     for setting in query.split('&').filter(|setting| !setting.is_empty()) {
         let (name, encoded) = setting.split_once('=').unwrap_or((setting, ""));
         let value = percent_decode_str(encoded).decode_utf8_lossy();
-        let refuse = |remedy| ConnectError::Setting {
+        let refuse = |remedy| RefusedSetting {
             name: name.to_owned(),
             remedy,
         };
@@ -125,7 +130,7 @@ pub(super) fn translate(url: &str, has_issuers: bool) -> Result<DriverUrl, Conne
             "ssl-mode".to_owned(),
             "or a setting like it is given twice, for and against TLS: keep one",
         );
-        return Err(ConnectError::Setting { name, remedy });
+        return Err(RefusedSetting { name, remedy });
     }
     translated.url = format!("{base}?{}", settings.join("&"));
     Ok(translated)
