@@ -12,17 +12,12 @@ use unanimo_core::{Cause, RequestHash, Vote};
 use unanimo_participant::database::reservations::{BatchEntry, BatchReservation, OneShot};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
+use unanimo_sql::BoxError;
 
-use crate::dialect::{Connection, RowLock, connect_batching, run_statement};
-use crate::support::{World, transaction};
-
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+use super::support::{FAIL, PUT_BACK, RowLock, SELL, TAKE, World, transaction};
+use crate::dialect::{Connection, connect_batching, run_statement};
 
 const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
-const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
-const SELL: &str = "insert into sold values ('lamp')";
-const PUT_BACK: &str = "update stock set free = free + 1 where item = 'lamp'";
-const FAIL: &str = "select * from missing_table";
 /// An entry that makes the method panic.
 const PANIC: &str = "panic";
 /// Entries that choose the vote.
@@ -209,7 +204,7 @@ async fn start_in(
 async fn start_both(name: &str) -> Vec<(World, Caller<impl ResourceManager + use<>>, BatchedSteps)> {
     let mut both = Vec::new();
     for shares_journal in [false, true] {
-        let world = World::with_stock(&format!("batch_{name}_{shares_journal}")).await;
+        let world = World::new(&format!("batch_{name}_{shares_journal}")).await;
         let (caller, service) = start_in(&world, shares_journal, "127.0.0.1:1").await;
         both.push((world, caller, service));
     }
@@ -351,7 +346,7 @@ async fn a_confirm_that_ends_its_sql_transaction_sets_its_batch_aside() {
 
 #[tokio::test]
 async fn a_batch_does_not_repeat_the_work_of_another_process() {
-    let world = World::with_stock("batch_repeated").await;
+    let world = World::new("batch_repeated").await;
     let (first, _) = start_in(&world, true, "127.0.0.1:1").await;
     let (second, _) = start_in(&world, true, "127.0.0.1:2").await;
     // The first process has promised one transaction, and works on another.
@@ -372,7 +367,7 @@ async fn a_batch_does_not_repeat_the_work_of_another_process() {
 
 #[tokio::test]
 async fn a_member_that_is_aborted_or_closed_does_not_refuse_its_neighbours() {
-    let world = World::with_stock("batch_withdrawn").await;
+    let world = World::new("batch_withdrawn").await;
     let (caller, _) = start_in(&world, true, "127.0.0.1:1").await;
     for (aborted, neighbour) in [(10, 11), (13, 12)] {
         let abort = async {
@@ -399,7 +394,7 @@ async fn a_member_that_is_aborted_or_closed_does_not_refuse_its_neighbours() {
 
 #[tokio::test]
 async fn interactive_work_shares_no_batch() {
-    let world = World::with_stock("batch_interactive").await;
+    let world = World::new("batch_interactive").await;
     let (caller, service) = start_in(&world, true, "127.0.0.1:1").await;
     let prepare = |number| caller.manager.prepare(transaction(number), steps([&[]; 3]));
     join_all([0, 1].map(prepare)).await;

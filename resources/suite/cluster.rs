@@ -9,8 +9,7 @@ use unanimo_client::{Client, Decision, Operation, SubmitError};
 use unanimo_harness::{InProcessCluster, retry_until_ok, wait_until};
 use unanimo_participant::{Bytes, Participant, ParticipantOptions, ResourceManager, Statistics};
 
-use crate::dialect::connect_reserving;
-use crate::support::TIMEOUT;
+use super::support::{TIMEOUT, connect_reserving, patient_options};
 
 /// A cluster of one coordinator.
 pub(crate) struct Shop(InProcessCluster);
@@ -69,8 +68,8 @@ pub(crate) struct Process {
 impl Process {
     /// Starts a process with reservations, and waits until the cluster has registered it.
     pub(crate) async fn start_reserving(url: &str, options: ParticipantOptions) -> Self {
-        let (url, own) = (url.to_owned(), options.clone());
-        let process = Self::spawn(options, async move { connect_reserving(&url, &own).await }).await;
+        let manager = connect_reserving(patient_options(url, &options));
+        let process = Self::spawn(options, manager).await;
         process.wait_until_registered().await;
         process
     }

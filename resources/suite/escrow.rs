@@ -10,11 +10,10 @@ use unanimo_participant::{Bytes, Preparation, ResourceManager};
 use super::batches::Caller;
 use super::cluster::{Process, Shop, submit_bytes};
 use super::holds::HOUR;
+use super::support::{RowLock, TIMEOUT, World, transaction};
 use crate::dialect::{
-    COUNT_UPDATES, LOCK_ACCOUNTS, Options, RowLock, UNUSUAL_COLUMNS, connect_escrow, is_accepted,
-    not_enforced,
+    COUNT_UPDATES, LOCK_ACCOUNTS, Options, Session, UNUSUAL_COLUMNS, connect_escrow, not_enforced,
 };
-use crate::support::{TIMEOUT, World, transaction};
 
 pub(crate) const TABLES: &str = "create table accounts (name varchar(40) primary key, cents bigint not null, \
      pending_debits bigint not null default 0, pending_credits bigint not null default 0, \
@@ -159,7 +158,7 @@ async fn other_code_cannot_take_what_a_pending_operation_needs() {
     assert_votes(&votes, &[None, None, None]);
     let set = async |cents: i64| {
         let update = format!("update accounts set cents = {cents} where name = 'ann'");
-        is_accepted(&world, &update).await
+        Session::open(&world).await.run(&update).await.is_ok()
     };
     let accepted = [set(120).await, set(60).await, set(121).await, set(59).await];
     assert_eq!(caller.commit_all([0, 2]).await, [true; 2]);

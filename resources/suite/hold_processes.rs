@@ -9,10 +9,8 @@ use unanimo_participant::{Bytes, ParticipantOptions};
 
 use super::cluster::{Process, Shop, submit_bytes};
 use super::holds::{HOUR, id, order, take};
-use crate::dialect::{Holds, RowLock, connect_reserving, plan};
-use crate::support::World;
-
-const LOCK_SOFAS: &str = "update stock set free = free where item = 'sofa'";
+use super::support::{LOCK_SOFAS, RowLock, World, connect_reserving, patient_options, plan};
+use crate::dialect::Holds;
 
 /// An operation that waits while the sofas are locked.
 fn wait_for_sofas() -> Bytes {
@@ -21,7 +19,7 @@ fn wait_for_sofas() -> Bytes {
 
 /// Opens a participant's holds through a new resource manager, as another process would.
 async fn open_holds(url: &str, participant: &ParticipantOptions) -> Holds {
-    let manager = connect_reserving(url, participant).await;
+    let manager = connect_reserving(patient_options(url, participant)).await;
     manager.holds().await.unwrap()
 }
 
@@ -79,11 +77,11 @@ async fn a_promised_hold_survives_a_coordinator_outage() {
         Shop::start().await
     };
     let goods = shop.options("held_long", 1);
-    let manager = connect_reserving(&world.url, &goods).await;
+    let manager = connect_reserving(patient_options(&world.url, &goods)).await;
     let holds = manager.holds().await.unwrap();
     shop.serve(goods, manager).await;
     let slow = shop.options("slow", 2);
-    let manager = connect_reserving(&world.url, &slow).await;
+    let manager = connect_reserving(patient_options(&world.url, &slow)).await;
     shop.serve(slow, manager).await;
 
     let cart = id("cart");

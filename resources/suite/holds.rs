@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use unanimo_core::{HoldId, Operation, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 
-use crate::dialect::{Holds, NOW, RESERVATIONS, SHORT_SLEEP, is_check_violation, numbers, plan};
-use crate::support::{HANG, TIMEOUT, World, commit, no, transaction, yes};
+use super::support::{HANG, TIMEOUT, World, commit, no, plan, transaction, yes};
+use crate::dialect::{Holds, NOW, RESERVATIONS, SHORT_SLEEP, is_check_violation, numbers};
 
 const ITEMS: usize = 7;
 const IN_STOCK: usize = 4;
@@ -50,7 +50,7 @@ pub(crate) async fn try_hold(holds: &Holds, hold: &HoldId, item: &str, time: Dur
 impl World {
     /// A world with one lamp.
     pub(crate) async fn with_one_lamp(name: &str) -> Self {
-        let world = Self::with_stock(name).await;
+        let world = Self::new(name).await;
         world.run("update stock set free = 1 where item = 'lamp'").await;
         world
     }
@@ -99,7 +99,7 @@ async fn a_promised_hold_does_not_expire_before_the_decision() {
 
 #[tokio::test]
 async fn hold_and_release_are_idempotent() {
-    let world = World::with_stock("repeated_holds").await;
+    let world = World::new("repeated_holds").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
     let [lamp, sofa] = ["cart.lamp", "cart.sofa"].map(id);
@@ -269,7 +269,7 @@ async fn refusals_are_retryable_while_an_expired_hold_is_stuck() {
 /// The expired holds of earlier customers occupy the whole stock, and have to be released first.
 #[tokio::test]
 async fn concurrent_customers_get_exactly_one_hold_for_each_item_in_stock() {
-    let world = World::with_stock("hot_holds").await;
+    let world = World::new("hot_holds").await;
     world
         .run(&format!(
             "insert into stock select seq, {IN_STOCK} from {}",

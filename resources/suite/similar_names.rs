@@ -5,8 +5,8 @@ use unanimo_core::Vote;
 use unanimo_participant::{Preparation, ResourceManager as _};
 
 use super::holds::{HOUR, id, order, take};
-use crate::dialect::{Options, operation};
-use crate::support::{TIMEOUT, World, commit, no, transaction, yes};
+use super::support::{TIMEOUT, World, commit, no, operation, transaction, yes};
+use crate::dialect::Options;
 
 /// Clusters and participants. The last two are too long for the name of a session, a lock or an XA id.
 const NAMES: [(&str, &str); 9] = [
@@ -43,7 +43,7 @@ fn participants(world: &World) -> Vec<(u64, Options)> {
 
 #[tokio::test]
 async fn a_start_takes_over_only_its_own_sessions_and_prepared_transactions() {
-    let world = World::with_stock("near").await;
+    let world = World::new("near").await;
     let mut open = Vec::new();
     for (number, options) in participants(&world) {
         let manager = world.preparing_with(options).await;
@@ -72,7 +72,7 @@ async fn a_start_takes_over_only_its_own_sessions_and_prepared_transactions() {
 
 #[tokio::test]
 async fn reservations_and_holds_belong_to_one_name() {
-    let world = World::with_stock("alike").await;
+    let world = World::new("alike").await;
     let (cart, mut redos) = (id("cart"), Vec::new());
     for (number, options) in participants(&world) {
         let manager = world.reserving_with(options).await;

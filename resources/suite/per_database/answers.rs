@@ -10,18 +10,17 @@ use unanimo_harness::{retry_until_ok, wait_until};
 use unanimo_participant::{Bytes, ParticipantOptions, ResourceManager};
 use unanimo_proto::CommitMessage;
 use unanimo_proto::v1::participant_client::ParticipantClient;
+use unanimo_sql::BoxError;
 
+use super::Kind;
 use super::promise_rules::{new_transaction, request_vote};
-use crate::answering::{
-    BoxError, KEPT_LOCKS, PREPARES_WITHOUT_FOLDER, RAISE, STRAY_END_OF_RESERVE, Sql, connect,
-    connect_reserving, execute, start_own_server,
+use crate::admin::{KEPT_LOCKS, STRAY_END_OF_RESERVE, start_own_server};
+use crate::dialect::{
+    Connection, Manager, Options, impl_reservation, open, open_preparing, raise, run_statement,
 };
-use crate::dialect::{Options, RowLock};
 use crate::suite::cluster::{Process, Shop};
 use crate::suite::holds::{HOUR, id};
-use crate::support::{TIMEOUT, World, no, transaction, vote};
-
-const TAKE_LAMP: &str = "update stock set free = free - 1 where item = 'lamp'";
+use crate::suite::support::{PUT_BACK, RowLock, TAKE, TIMEOUT, World, no, transaction, vote};
 
 /// The operations of the service with reservations, which the other service registers by name.
 #[derive(Deserialize)]
@@ -57,9 +56,9 @@ enum Refusal {
 const SOLD_OUT: Refusal = Refusal::SoldOut { left: 0 };
 
 impl Work {
-    pub(crate) async fn run(&self, sql: &mut Sql) -> Result<Vote, BoxError> {
+    async fn run(&self, sql: &mut Connection) -> Result<Vote, BoxError> {
         static RUNS: AtomicU64 = AtomicU64::new(0);
-        execute(sql, &self.statement).await?;
+        run_statement(sql, &self.statement).await?;
         let run = RUNS.fetch_add(1, Ordering::SeqCst);
         Ok(match self.answer {
             Answer::Yes => Vote::Yes,
@@ -71,6 +70,28 @@ impl Work {
             Answer::Panic => panic!("a defect of the service"),
         })
     }
+}
+
+pub(crate) struct Answering;
+
+impl_reservation!(Answering {
+    type Operation = Named;
+
+    async fn reserve(&self, sql: &mut Connection, Named::Work(work): &Named) -> Result<Vote, BoxError> {
+        work.run(sql).await
+    }
+
+    async fn confirm(&self, _: &mut Connection, _: &Named) -> Result<(), BoxError> {
+        Ok(())
+    }
+
+    async fn cancel(&self, sql: &mut Connection, _: &Named) -> Result<(), BoxError> {
+        run_statement(sql, PUT_BACK).await
+    }
+});
+
+pub(crate) async fn connect_answering(options: Options) -> Manager<Answering> {
+    open(options).await.reservation(Answering)
 }
 
 fn work(statement: &str, answer: Answer) -> Work {
@@ -85,7 +106,7 @@ pub(crate) fn named(statement: &str, answer: Answer) -> Bytes {
 }
 
 async fn preparing(options: Options) -> impl ResourceManager {
-    connect(options)
+    open_preparing(options)
         .await
         .on("other", async |_, (): ()| Ok(Vote::no("the wrong function")))
         .on("work", async |sql, work: Work| work.run(sql).await)
@@ -95,12 +116,6 @@ async fn preparing(options: Options) -> impl ResourceManager {
 fn impatient(mut options: Options) -> Options {
     (options.operation_timeout, options.lock_timeout) = (TIMEOUT, Duration::from_secs(1));
     options
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Kind {
-    Prepared,
-    Reserved,
 }
 
 /// A service with its database and its cluster.
@@ -115,7 +130,7 @@ impl Service {
     async fn new(test: &str, kind: Kind, has_folder: bool) -> Self {
         let name = format!("{test}_{kind:?}_{has_folder}").to_lowercase();
         Self {
-            world: World::with_stock(&name).await,
+            world: World::new(&name).await,
             shop: Shop::start().await,
             kind,
             has_folder,
@@ -126,7 +141,7 @@ impl Service {
     fn all() -> impl Iterator<Item = (Kind, bool)> {
         let all = [Kind::Prepared, Kind::Reserved].map(|kind| [(kind, true), (kind, false)]);
         let all = all.into_iter().flatten();
-        all.filter(|setup| PREPARES_WITHOUT_FOLDER || *setup != (Kind::Prepared, false))
+        all.filter(|(kind, has_folder)| *has_folder || Kind::WITHOUT_FOLDER.contains(kind))
     }
 
     fn options(&self, port: u16) -> ParticipantOptions {
@@ -145,7 +160,7 @@ impl Service {
         let (options, database) = (self.options(port), self.database_options(port));
         let process = match self.kind {
             Kind::Prepared => Process::spawn(options, preparing(database)).await,
-            Kind::Reserved => Process::spawn(options, connect_reserving(database)).await,
+            Kind::Reserved => Process::spawn(options, connect_answering(database)).await,
         };
         process.wait_until_registered().await;
         process
@@ -203,28 +218,26 @@ async fn a_caller_gets_results_refusals_and_failures() {
             service.call(key, "work", work(statement, answer)).await
         };
 
-        for (key, statement) in [("write", TAKE_LAMP), ("read", "select free from stock")] {
+        for (key, statement) in [("write", TAKE), ("read", "select free from stock")] {
             let first = result_of(call(key, statement, Answer::Unique).await, &service);
             assert_eq!(first.len(), Output::MAX_BYTES - 2);
             assert!(result_of(call(key, statement, Answer::Unique).await, &service) == first);
         }
-        let Outcome::Refused(refused) = call("refuse", TAKE_LAMP, Answer::Refuse).await else {
+        let Outcome::Refused(refused) = call("refuse", TAKE, Answer::Refuse).await else {
             panic!("{} has not refused", world.name);
         };
         assert_eq!(refused.reason::<Refusal>().unwrap(), SOLD_OUT);
         assert_failed(
-            &call("large", TAKE_LAMP, Answer::Oversized).await,
+            &call("large", TAKE, Answer::Oversized).await,
             Cause::Failed,
             "16385 bytes",
         );
         assert_failed(
-            &call("panic", TAKE_LAMP, Answer::Panic).await,
+            &call("panic", TAKE, Answer::Panic).await,
             Cause::Failed,
             "a defect",
         );
-        let unknown = service
-            .call("unknown", "refund", work(TAKE_LAMP, Answer::Yes))
-            .await;
+        let unknown = service.call("unknown", "refund", work(TAKE, Answer::Yes)).await;
         assert_failed(&unknown, Cause::NotUnderstood, "work");
 
         let renamed = "update fares set cents = cents + 1";
@@ -237,7 +250,7 @@ async fn a_caller_gets_results_refusals_and_failures() {
         world.run("alter table fares rename column price to cents").await;
         result_of(call("repair", renamed, Answer::Unique).await, &service);
 
-        let (lock, refusals) = (RowLock::take(world, TAKE_LAMP).await, || {
+        let (lock, refusals) = (RowLock::take(world, TAKE).await, || {
             process.participant.statistics().voted_no
         });
         let before = refusals();
@@ -245,7 +258,7 @@ async fn a_caller_gets_results_refusals_and_failures() {
             wait_until("a busy attempt", async || refusals() > before).await;
             lock.release().await;
         };
-        let (outcome, ()) = tokio::join!(call("busy", TAKE_LAMP, Answer::Unique), releasing);
+        let (outcome, ()) = tokio::join!(call("busy", TAKE, Answer::Unique), releasing);
         result_of(outcome, &service);
         // Two calls have taken a lamp, and so has the lock.
         assert_eq!(world.lamps().await, (17, 0), "{}", world.name);
@@ -278,10 +291,10 @@ async fn check_causes(manager: &impl ResourceManager, stray_end: Cause) {
             Answer::Yes,
             Cause::Refused,
         ),
-        (RAISE, Answer::Yes, Cause::Refused),
-        (TAKE_LAMP, Answer::Refuse, Cause::Refused),
-        (TAKE_LAMP, Answer::RefuseByError, Cause::Refused),
-        (TAKE_LAMP, Answer::Error, Cause::Failed),
+        (&raise("sold out"), Answer::Yes, Cause::Refused),
+        (TAKE, Answer::Refuse, Cause::Refused),
+        (TAKE, Answer::RefuseByError, Cause::Refused),
+        (TAKE, Answer::Error, Cause::Failed),
         ("select missing from stock", Answer::Yes, Cause::Failed),
         ("select item from stock, sold", Answer::Yes, Cause::Failed),
         (
@@ -307,13 +320,18 @@ async fn check_causes(manager: &impl ResourceManager, stray_end: Cause) {
 
 #[tokio::test]
 async fn each_no_has_its_cause() {
-    let world = World::with_stock("causes").await;
-    let unnamed = no(&connect(world.options()).await, 1, named(TAKE_LAMP, Answer::Yes)).await;
+    let world = World::new("causes").await;
+    let unnamed = no(
+        &open_preparing(world.options()).await,
+        1,
+        named(TAKE, Answer::Yes),
+    )
+    .await;
     assert_eq!(unnamed.cause(), Cause::NotUnderstood, "{unnamed}");
     let manager = preparing(world.options()).await;
     manager.prepared().await.unwrap();
     check_causes(&manager, Cause::Failed).await;
-    let manager = connect_reserving(world.options()).await;
+    let manager = connect_answering(world.options()).await;
     manager.prepared().await.unwrap();
     check_causes(&manager, STRAY_END_OF_RESERVE).await;
     assert_eq!(world.lamps().await, (20, 0));
@@ -321,14 +339,14 @@ async fn each_no_has_its_cause() {
 
 #[tokio::test]
 async fn a_branch_keeps_the_locks_on_what_it_has_read_until_the_decision() {
-    let world = World::with_stock("kept_locks").await;
+    let world = World::new("kept_locks").await;
     let manager = preparing(impatient(world.options())).await;
     manager.prepared().await.unwrap();
     for (number, lock) in (1..).zip(KEPT_LOCKS) {
         let read = format!("select free from stock where item = 'lamp' {lock}");
         let voted = vote(&manager, number, named(&read, Answer::Yes)).await;
         assert!(voted.is_yes(), "{lock}: {voted:?}");
-        let blocked = no(&manager, 100 + number, named(TAKE_LAMP, Answer::Yes)).await;
+        let blocked = no(&manager, 100 + number, named(TAKE, Answer::Yes)).await;
         assert_eq!(blocked.cause(), Cause::Busy, "{lock}: {blocked}");
         manager.abort(transaction(number), None).await.unwrap();
     }
@@ -336,16 +354,11 @@ async fn a_branch_keeps_the_locks_on_what_it_has_read_until_the_decision() {
 
 #[tokio::test]
 async fn the_call_that_creates_a_hold_gets_its_result() {
-    let world = World::with_stock("held_result").await;
-    let manager = connect_reserving(world.options()).await;
+    let world = World::new("held_result").await;
+    let manager = connect_answering(world.options()).await;
     manager.prepared().await.unwrap();
     let holds = manager.holds().await.unwrap();
-    let hold = async |name: &str, answer| {
-        holds
-            .hold(&id(name), named(TAKE_LAMP, answer), HOUR)
-            .await
-            .unwrap()
-    };
+    let hold = async |name: &str, answer| holds.hold(&id(name), named(TAKE, answer), HOUR).await.unwrap();
     assert!(hold("cart", Answer::Unique).await.result().is_some());
     assert_eq!(hold("cart", Answer::Unique).await, Vote::Yes);
     assert_eq!(hold("refused", Answer::Refuse).await, Vote::refuse(SOLD_OUT));
@@ -401,14 +414,14 @@ async fn a_process_that_has_not_understood_follows_the_promise_of_another() {
         let service = Service::new("versions", kind, false).await;
         let database = service.database_options(1);
         let earlier = match kind {
-            Kind::Prepared => Process::spawn(service.options(1), connect(database)).await,
+            Kind::Prepared => Process::spawn(service.options(1), open_preparing(database)).await,
             Kind::Reserved => {
                 let (url, options) = (service.world.url.clone(), service.options(1));
                 Process::start_reserving(&url, options).await
             }
         };
         earlier.wait_until_registered().await;
-        let (later, take) = (service.start(2).await, named(TAKE_LAMP, Answer::Unique));
+        let (later, take) = (service.start(2).await, named(TAKE, Answer::Unique));
         let id = new_transaction();
         let refused = service.vote(&earlier, id, Some(take.clone())).await;
         assert!(

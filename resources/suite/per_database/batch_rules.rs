@@ -15,7 +15,7 @@ use crate::dialect::{Manager, Options, connect_batching, connect_escrow};
 use crate::suite::batches::{BatchedSteps, steps};
 use crate::suite::cluster::{Shop, submit_bytes};
 use crate::suite::escrow::{TABLES, accounts, debit};
-use crate::support::{TIMEOUT, World};
+use crate::suite::support::{TIMEOUT, World};
 
 /// An account with 100 cents. Each run of the testkit has its own, and its own participant.
 struct Account {
@@ -167,7 +167,7 @@ impl ResourceManager for Delaying {
 
 #[tokio::test]
 async fn the_participant_repeats_the_members_of_a_batch_with_a_late_member() {
-    let (world, shop) = (World::with_stock("batch_late").await, Shop::start().await);
+    let (world, shop) = (World::new("batch_late").await, Shop::start().await);
     let (participant, service) = (shop.without_folder("late", 1), BatchedSteps::default());
     let mut options = Options::new(&world.url, &participant);
     options.operation_timeout = 10 * TIMEOUT;

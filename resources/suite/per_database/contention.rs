@@ -12,9 +12,8 @@ use unanimo_client::{Decision, InteractiveTransaction};
 use unanimo_harness::{Proxy, wait_until};
 use unanimo_participant::{Bytes, Enlistment, JoinLayer, Participant};
 
-use crate::dialect::{connect_preparing, operation};
 use crate::suite::cluster::{Shop, submit_bytes};
-use crate::support::{TIMEOUT, World};
+use crate::suite::support::{TIMEOUT, World, connect_preparing, operation, patient_options};
 
 /// A database with the counters 1 and 2.
 pub(crate) async fn counters(name: &str) -> World {
@@ -34,28 +33,28 @@ pub(crate) async fn serve_two(shop: &Shop, world: &World) -> [(String, Participa
     let serve = async |port| {
         let name = format!("{}-{port}", world.name);
         let options = shop.options(&name, port);
-        let manager = connect_preparing(&world.url, &options).await;
+        let manager = connect_preparing(patient_options(&world.url, &options)).await;
         (name, shop.serve(options, manager).await)
     };
     [serve(1).await, serve(2).await]
 }
 
-async fn call(
+/// Joins an operation to an interactive transaction at a participant.
+pub(super) async fn call(
     transaction: &InteractiveTransaction,
-    (at, counter): (&Participant, u8),
-    count: fn(u8) -> Bytes,
+    at: &Participant,
+    operation: Bytes,
 ) -> Result<(), Status> {
-    let method = service_fn(move |request: Request<()>| async move {
-        let enlistment = Enlistment::of(&tonic::Request::from_http(request))
-            .unwrap()
-            .clone();
-        Ok::<_, Infallible>(match enlistment.join(count(counter)).await {
+    let method = service_fn(async |request: Request<Bytes>| {
+        let request = tonic::Request::from_http(request);
+        let enlistment = Enlistment::of(&request).unwrap().clone();
+        Ok::<_, Infallible>(match enlistment.join(request.into_inner()).await {
             Ok(()) => Response::new(()),
             Err(error) => Status::from(error).into_http(),
         })
     });
     let method = transaction.layer().layer(JoinLayer::new(at).layer(method));
-    let reply = method.oneshot(Request::new(())).await.unwrap();
+    let reply = method.oneshot(Request::new(operation)).await.unwrap();
     Status::from_header_map(reply.headers()).map_or(Ok(()), Err)
 }
 
@@ -68,19 +67,21 @@ pub(crate) async fn deadlock(
 ) -> Status {
     let client = shop.client();
     let mut transactions = Vec::new();
-    for [first, second] in calls {
+    for [(at, counter), second] in calls {
         let transaction = client.begin(5 * TIMEOUT).await.unwrap();
-        call(&transaction, first, count).await.unwrap();
+        call(&transaction, at, count(counter)).await.unwrap();
         transactions.push((transaction, second));
     }
-    let ends = transactions.into_iter().map(async |(transaction, second)| {
-        let called = call(&transaction, second, count).await;
-        match &called {
-            Ok(()) => assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit),
-            Err(_) => drop(transaction.abort(TIMEOUT).await.unwrap()),
-        }
-        called.err()
-    });
+    let ends = transactions
+        .into_iter()
+        .map(async |(transaction, (at, counter))| {
+            let called = call(&transaction, at, count(counter)).await;
+            match &called {
+                Ok(()) => assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit),
+                Err(_) => drop(transaction.abort(TIMEOUT).await.unwrap()),
+            }
+            called.err()
+        });
     let refusals = timeout(TIMEOUT, join_all(ends)).await.expect("the deadlock ends");
     let [refusal] = refusals
         .into_iter()
@@ -152,7 +153,7 @@ async fn a_deadlock_within_one_service_has_one_victim() {
 async fn a_one_shot_transaction_waits_for_a_database_that_returns() {
     let (world, shop) = (counters("outage").await, Shop::start().await);
     let ((proxy, url), options) = (Proxy::for_url(&world.url).await, shop.options("outage", 1));
-    let manager = connect_preparing(&url, &options).await;
+    let manager = connect_preparing(patient_options(&url, &options)).await;
     let participant = shop.serve(options, manager).await;
     let submit = || submit_bytes(&shop, [("outage", count(1))]);
     assert_eq!(submit().await.unwrap().unwrap(), Decision::Commit);

@@ -11,9 +11,13 @@ use unanimo_participant::{
 use unanimo_proto::v1::participant_client::ParticipantClient;
 use unanimo_proto::{ParticipantAnswer, ParticipantReply, PrepareMessage};
 
-use super::binding_rules::start;
-use crate::cluster::Shop;
-use crate::support::{TIMEOUT, World};
+use super::bindings::start;
+use crate::admin::{PREPARES_WITHOUT_FOLDER, SHARED_RESERVATIONS};
+use crate::dialect::{Options, RESERVATIONS};
+use crate::suite::cluster::Shop;
+use crate::suite::support::{
+    TIMEOUT, World, connect_preparing, connect_reserving, patient_options, take_lamp,
+};
 
 fn options(shop: &Shop, name: &str) -> ParticipantOptions {
     let mut options = shop.options(name, 1);
@@ -57,20 +61,19 @@ pub(super) async fn request_vote(
 }
 
 /// Checks that a Yes is repeated until `roll_back` has removed its promise, and no longer.
-pub(crate) async fn check_repeated_yes<M: ResourceManager + Clone>(
+async fn check_repeated_yes<M: ResourceManager + Clone>(
     (name, has_folder): (&str, bool),
-    operation: Bytes,
     roll_back: impl AsyncFn(&World),
-    connect: impl AsyncFn(&str, &ParticipantOptions) -> M,
+    connect: impl AsyncFn(Options) -> M,
 ) {
     let (world, shop) = (World::new(name).await, Shop::start().await);
     let mut options = options(&shop, name);
     options.data = options.data.filter(|_| has_folder);
-    let participant = start(&options, connect(&world.url, &options).await)
+    let participant = start(&options, connect(patient_options(&world.url, &options)).await)
         .await
         .unwrap();
     let transaction = new_transaction();
-    for operation in [Some(operation), None] {
+    for operation in [Some(take_lamp()), None] {
         let vote = request_vote(&participant, &options, transaction, operation).await;
         assert_eq!(vote, Vote::Yes, "{name}");
     }
@@ -78,6 +81,28 @@ pub(crate) async fn check_repeated_yes<M: ResourceManager + Clone>(
     let vote = request_vote(&participant, &options, transaction, None).await;
     let is_lost = matches!(&vote, Vote::No { reason } if reason.contains("no longer has the promise"));
     assert!(is_lost, "{name}: {vote:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_yes_is_not_repeated_after_its_prepared_transaction_is_rolled_back() {
+    let roll_back = async |world: &World| {
+        world.roll_back_by_hand().await;
+    };
+    check_repeated_yes(("revoked_yes", true), roll_back, connect_preparing).await;
+    if PREPARES_WITHOUT_FOLDER {
+        check_repeated_yes(("revoked_yes_shared", false), roll_back, connect_preparing).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_yes_is_not_repeated_after_its_reservation_is_deleted() {
+    for (case, table) in [
+        (("unreserved", true), RESERVATIONS),
+        (("unreserved_shared", false), SHARED_RESERVATIONS),
+    ] {
+        let delete = async |world: &World| world.run(&format!("delete from {table}")).await;
+        check_repeated_yes(case, delete, connect_reserving).await;
+    }
 }
 
 /// Implements the required methods, and forwards `binding_table` if asked to.
@@ -135,16 +160,13 @@ impl<M: ResourceManager> ResourceManager for WithoutVote<M> {
     }
 }
 
-/// Checks that a wrapper gets no Yes out of an adapter that prepares in `vote`, whichever method it forgets.
-pub(crate) async fn check_wrappers<M: ResourceManager + Clone>(
-    name: &str,
-    operation: Bytes,
-    connect: impl AsyncFn(&str, &ParticipantOptions) -> M,
-) {
-    let (world, shop) = (World::new(name).await, Shop::start().await);
-    let options = options(&shop, name);
+/// A wrapper gets no Yes out of an adapter that prepares in `vote`, whichever method it forgets.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrapper_loses_no_check() {
+    let (world, shop) = (World::new("wrapped").await, Shop::start().await);
+    let options = options(&shop, "wrapped");
     for (forwards_binding, missing) in [(false, "binding_table"), (true, "prepared")] {
-        let inner = connect(&world.url, &options).await;
+        let inner = connect_preparing(patient_options(&world.url, &options)).await;
         let refused = start(
             &options,
             Wrapper {
@@ -157,9 +179,9 @@ pub(crate) async fn check_wrappers<M: ResourceManager + Clone>(
         let is_named = matches!(refused, Some(StartError::NotForwarded { method }) if method == missing);
         assert!(is_named, "{refused:?}");
     }
-    let wrapper = WithoutVote(connect(&world.url, &options).await);
+    let wrapper = WithoutVote(connect_preparing(patient_options(&world.url, &options)).await);
     let participant = start(&options, wrapper).await.unwrap();
-    let vote = request_vote(&participant, &options, new_transaction(), Some(operation)).await;
+    let vote = request_vote(&participant, &options, new_transaction(), Some(take_lamp())).await;
     let is_refused = matches!(&vote, Vote::No { reason } if reason.contains("has to forward `vote`"));
     assert!(is_refused, "{vote:?}");
 }

@@ -51,7 +51,7 @@ async fn every_connection_presents_the_current_client_certificate() {
 
     install("client.crt", "client.key");
     let connector = new_connector().unwrap();
-    let manager = world.xa_with(options.clone()).await;
+    let manager = world.preparing_with(options.clone()).await;
     let redo = yes(&manager, 1, take_lamp()).await;
     commit(&manager, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 0));

@@ -64,12 +64,7 @@ async fn idle_connections_do_not_starve_commits_at_the_user_limit() {
     let manager = user.manager().await;
     // Kills the existing connection for decisions, so that after the next operation only that operation's
     // idle connection is open.
-    let connections = "select id from information_schema.processlist where user = 'user_limit'";
-    let mut killing = user.world.connect().await;
-    for id in user.world.rows::<i64>(connections).await {
-        // Ignores the error, because the connection may have just ended.
-        let _ = killing.query_drop(format!("kill {id}")).await;
-    }
+    user.world.kill_sessions("user = 'user_limit'").await;
     let redo = yes(&manager, 1, take_lamp()).await;
     user.set_limit("max_user_connections 1").await;
     timeout(TIMEOUT, commit(&manager, 1, redo)).await.unwrap();

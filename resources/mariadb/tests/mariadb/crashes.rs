@@ -2,72 +2,21 @@
 
 use std::time::Instant;
 
-use unanimo_harness::{MariaDbServer, Proxy};
+use unanimo_harness::MariaDbServer;
 use unanimo_mariadb::Vote;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_participant::{ResourceError, ResourceManager, Settlement};
+use unanimo_participant::{ResourceManager, Settlement};
 
-use crate::cluster::{Shop, connect};
-use crate::per_database::silence_for_a_minute;
+use crate::per_database::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{
-    Script, Scripts, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, xa_id, yes,
-};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_killed_server_keeps_its_promises() {
-    let mut server = start_server(&[]);
-    let reserved = World::at(&server.url(""), "reserved").await;
-    let prepared = World::at(&server.url(""), "prepared").await;
-    let (reserving, xa) = (reserved.reserving().await, prepared.xa().await);
-    let (a, b) = (
-        yes(&reserving, 1, take_lamp()).await,
-        yes(&reserving, 2, take_lamp()).await,
-    );
-    let c = yes(&xa, 3, take_lamp()).await;
-    let d = yes(&xa, 4, Script::new(&["insert into sold values ('lamp')"]).bytes()).await;
-    server.kill().unwrap();
-    let error = reserving.prepare(transaction(5), take_lamp()).await.unwrap_err();
-    assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-    let error = xa.prepare(transaction(5), take_lamp()).await.unwrap_err();
-    assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-    server.restart().unwrap();
-    // Commits first in this run, which still has the branches in memory, and then in the next run, which does
-    // not.
-    commit(&reserving, 1, a.clone()).await;
-    commit(&xa, 3, c.clone()).await;
-    let (reserving, xa) = (reserved.reserving().await, prepared.xa().await);
-    assert_eq!(reserving.prepared().await.unwrap(), [transaction(2)]);
-    assert_eq!(xa.prepared().await.unwrap(), [transaction(4)]);
-    for (number, redo) in [(1, a), (2, b)] {
-        commit(&reserving, number, redo).await;
-    }
-    for (number, redo) in [(3, c), (4, d)] {
-        commit(&xa, number, redo).await;
-    }
-    assert_eq!(reserved.lamps().await, (18, 2));
-    assert_eq!(prepared.lamps().await, (19, 1));
-}
-
-#[tokio::test]
-async fn dead_idle_connections_fail_no_reservation() {
-    let world = World::new("dead_idle").await;
-    let (proxy, url) = Proxy::for_url(&world.url).await;
-    let mut options = world.options();
-    options.url = url;
-    let manager = world.reserving_with(options).await;
-    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
-    silence_for_a_minute(&proxy).await;
-    commit(&manager, 2, yes(&manager, 2, take_lamp()).await).await;
-    assert_eq!(world.lamps().await, (18, 2));
-}
+use crate::support::{Script, TIMEOUT, World, abort, commit, start_server, take_lamp, transaction, yes};
 
 /// After a restart the server assigns connection ids from 1 again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_succeeds_after_its_connection_id_is_reused() {
     let mut server = start_server(&[]);
     let world = World::at(&server.url(""), "numbers").await;
-    let xa = world.xa().await;
+    let xa = world.preparing().await;
     let redo = yes(&xa, 1, take_lamp()).await;
     server.kill().unwrap();
     server.restart().unwrap();
@@ -90,7 +39,7 @@ async fn rows_that_are_only_locked_are_free_after_a_crash() {
     let world = World::at(&server.url(""), "locked").await;
     let lock = "select * from stock where item = 'lamp' for update";
     let change = "update stock set free = 7 where item = 'sofa'";
-    yes(&world.xa().await, 1, Script::new(&[lock, change]).bytes()).await;
+    yes(&world.preparing().await, 1, Script::new(&[lock, change]).bytes()).await;
     let is_free = async |item: &str| {
         let mut connection = world.connect().await;
         let set = format!(
@@ -119,19 +68,23 @@ async fn an_abort_survives_a_crash_of_the_server() {
     let mut server = start_unflushed("aborted");
     let world = World::at(&server.url(""), "aborted").await;
     for is_detached in [false, true] {
-        let mut xa = world.xa().await;
+        let mut xa = world.preparing().await;
         // Aborts another branch first: a run's first flush inserts a dummy mark, whereas later flushes update
         // it.
         let earlier = yes(&xa, 2, take_lamp()).await;
         abort(&xa, 2, Some(earlier)).await;
         let redo = yes(&xa, 1, take_lamp()).await;
         if is_detached {
-            xa = world.xa().await;
+            xa = world.preparing().await;
         }
         abort(&xa, 1, Some(redo)).await;
         server.kill().unwrap();
         server.restart().unwrap();
-        assert_eq!(world.xa().await.prepared().await.unwrap(), [], "{is_detached}");
+        assert_eq!(
+            world.preparing().await.prepared().await.unwrap(),
+            [],
+            "{is_detached}"
+        );
     }
 }
 
@@ -160,11 +113,11 @@ async fn a_repeated_cancel_makes_the_first_one_durable() {
 async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
     let mut server = start_unflushed("rolled_back");
     let world = World::at(&server.url(""), "rolled_back").await;
-    yes(&world.xa().await, 1, take_lamp()).await;
+    yes(&world.preparing().await, 1, take_lamp()).await;
     // The restart detaches the branch from its connection.
     server.restart().unwrap();
-    let (next, mut connection) = (world.xa().await, world.connect().await);
-    let branch = xa_id(&connection.query_first("xa recover").await.unwrap().unwrap());
+    let (next, mut connection) = (world.preparing().await, world.connect().await);
+    let branch = &world.xa_ids().await[0];
     // Simulates a run that died before it could flush its rollback.
     connection
         .query_drop(format!("xa rollback {branch}"))
@@ -172,7 +125,7 @@ async fn a_start_makes_the_rollbacks_of_the_previous_run_durable() {
         .unwrap();
     assert_eq!(next.prepared().await.unwrap(), []);
     server.restart().unwrap();
-    assert_eq!(world.xa().await.prepared().await.unwrap(), []);
+    assert_eq!(world.preparing().await.prepared().await.unwrap(), []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,11 +149,10 @@ async fn a_repeated_release_makes_the_first_one_durable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sync_of_the_shared_journal_makes_earlier_commits_durable() {
     let mut server = start_unflushed("synced");
-    let (world, shop) = (World::at(&server.url(""), "synced").await, Shop::start().await);
-    let manager = connect(&world.url, &shop.without_folder("synced", 1)).await;
-    let journal = manager.reservation(Scripts).shared_journal().unwrap();
-    let generation = journal.heartbeat("127.0.0.1:1").await.unwrap().witness.generation;
-    journal.confirm(generation, None).await.unwrap();
+    let world = World::at(&server.url(""), "synced").await;
+    let journal = ReservingProcess::start_silently(world.options(), "127.0.0.1:1")
+        .await
+        .journal;
     world.run(&unflushed("insert into sold values ('lamp')")).await;
     journal.sync().await.unwrap();
     server.restart().unwrap();
@@ -231,7 +183,7 @@ async fn promises_and_commits_are_durable_when_they_are_reported() {
     let reserved = World::at(&server.url(""), "reserved").await;
     let prepared = World::at(&server.url(""), "prepared").await;
     assert_each_step_is_durable(&mut server, async || reserved.reserving().await).await;
-    assert_each_step_is_durable(&mut server, async || prepared.xa().await).await;
+    assert_each_step_is_durable(&mut server, async || prepared.preparing().await).await;
     assert_eq!(
         [reserved.lamps().await, prepared.lamps().await],
         [(18, 2), (18, 0)]

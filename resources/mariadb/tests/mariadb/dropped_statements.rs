@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use mysql_async::prelude::Queryable as _;
-use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
+use unanimo_mariadb::{BoxError, Reservation, Sql, Vote};
 use unanimo_participant::{Preparation, ResourceManager as _};
 
+use crate::dialect::open;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{CANCEL, Script, World, connect_with_retry, transaction};
+use crate::support::{CANCEL, Script, World, transaction};
 
 const UPDATE: &str = "set innodb_lock_wait_timeout = 3600; update stock set free = 0";
 
@@ -48,7 +49,7 @@ impl Reservation for StatementDropper {
 #[tokio::test]
 async fn the_abandoned_statement_of_a_hold_is_killed_after_a_yes_or_a_panic() {
     let world = Arc::new(World::new("abandoned_in_hold").await);
-    let mariadb = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+    let mariadb = open(world.options()).await;
     let manager = mariadb.reservation(StatementDropper(Arc::clone(&world)));
     let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
     let mut rival = world.connect().await;
@@ -69,7 +70,7 @@ async fn the_abandoned_statement_of_a_hold_is_killed_after_a_yes_or_a_panic() {
 #[tokio::test]
 async fn an_xa_operation_that_abandons_a_statement_is_refused_before_the_vote() {
     let world = World::new("abandoned_in_xa").await;
-    let (manager, script) = (world.xa().await, Script::new(&[UPDATE, CANCEL]));
+    let (manager, script) = (world.preparing().await, Script::new(&[UPDATE, CANCEL]));
     let result = manager.prepare(transaction(1), script.bytes()).await.unwrap();
     assert!(
         matches!(&result, Preparation::NoWith(reason) if reason.contains("cancelled a statement")),

@@ -3,10 +3,10 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
-// The test harness starts tests in alphabetical order, so the module with the slowest tests is named to sort
-// first.
-mod all_rules;
-mod answering;
+mod admin;
+// Tests start in alphabetical order, so the suite, which has the slowest, is named to sort first.
+#[path = "../../../suite/mod.rs"]
+mod all_databases;
 mod bindings;
 mod client_certificates;
 mod cluster;
@@ -16,24 +16,19 @@ mod dialect;
 mod dropped_statements;
 mod fencing;
 mod holds;
-mod interactive;
-mod journal;
 mod lockout;
-mod logged_faults;
 #[path = "../../../suite/per_database/mod.rs"]
 mod per_database;
 mod processes;
-mod reads_after_commit;
 mod reservations;
 mod reserving_processes;
 mod session_state;
 mod settings;
 mod stray_commits;
-#[path = "../../../suite/mod.rs"]
-mod suite;
 mod support;
 mod sweeps;
 mod tls;
 mod traps;
-mod unknown_fields;
 mod xa;
+
+use all_databases as suite;

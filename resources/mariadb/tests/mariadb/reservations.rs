@@ -1,74 +1,12 @@
-//! Reservations: promises, decisions, and errors in the service's methods.
+//! Reservations on MariaDB and MySQL: implicit commits, table locks, and interrupted statements.
 
-use std::time::Duration;
-
-use futures::FutureExt as _;
 use futures::future::{join, join_all};
-use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote, mysql_async};
-use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
+use unanimo_mariadb::{BoxError, Reservation, Sql, Vote, mysql_async};
+use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
-use crate::reserving_processes::ReservingProcess;
-use crate::support::{
-    Script, TIMEOUT, World, commit, connect_with_retry, is_check_violation, no, start_server, take_lamp,
-    transaction, vote, yes,
-};
-
-#[tokio::test]
-async fn reservations_hold_no_row_locks_in_doubt() {
-    let world = World::new("hot_rows").await;
-    let mut options = world.options();
-    (options.connections, options.finishing_connections) = (4, 2);
-    let manager = world.reserving_with(options).await;
-    let promises = join_all((0..20).map(|number| yes(&manager, number, take_lamp()))).await;
-    let reason = no(&manager, 20, take_lamp()).await;
-    assert!(is_check_violation(&reason), "{reason}");
-    let commits = promises
-        .into_iter()
-        .zip(0..)
-        .map(|(redo, number)| commit(&manager, number, redo));
-    tokio::time::timeout(TIMEOUT, join_all(commits))
-        .await
-        .expect("no deadlock");
-    assert_eq!(world.lamps().await, (0, 20));
-}
-
-#[tokio::test]
-async fn a_refusal_rolls_back_and_reports_whether_it_is_retryable() {
-    let world = World::new("refusals").await;
-    let mut options = world.options();
-    options.lock_timeout = Duration::ZERO;
-    let manager = world.reserving_with(options).await;
-    let insert = "insert into sold values ('lamp')";
-    let mut other = world.connect().await;
-    let lock = "start transaction; update stock set free = 5 where item = 'sofa'";
-    mysql_async::prelude::Queryable::query_drop(&mut other, lock)
-        .await
-        .unwrap();
-    for (statement, is_busy, expected) in [
-        (
-            "update stock set free = free + 1 where item = 'sofa'",
-            true,
-            "1205",
-        ),
-        (
-            "signal sqlstate '45000' set message_text = 'sold out'",
-            false,
-            "sold out",
-        ),
-        ("insert into stock values ('lamp', 1)", false, "Duplicate entry"),
-    ] {
-        let reason = no(&manager, 1, Script::new(&[insert, statement]).bytes()).await;
-        assert_eq!(reason.starts_with("busy:"), is_busy, "{reason}");
-        assert!(reason.contains(expected), "{reason}");
-    }
-    let reason = no(&manager, 1, Bytes::from_static(b"{")).await;
-    assert!(reason.contains("malformed operation"), "{reason}");
-    let mut read = Script::new(&[insert]);
-    read.only_reads = true;
-    assert_eq!(vote(&manager, 1, read.bytes()).await, Preparation::ReadOnly);
-    assert_eq!(world.lamps().await, (20, 0));
-    assert_eq!(manager.prepared().await.unwrap(), []);
-}
+use crate::dialect::open;
+use crate::per_database::reserving_processes::ReservingProcess;
+use crate::support::{Script, World, commit, no, take_lamp, transaction, yes};
 
 #[tokio::test]
 async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
@@ -100,40 +38,6 @@ async fn a_service_that_ends_its_transaction_itself_gets_a_no() {
 }
 
 #[tokio::test]
-async fn a_settled_reservation_is_neither_listed_nor_applied_again() {
-    for (name, has_folder) in [("settled_by_hand", true), ("settled_by_hand_shared", false)] {
-        let world = World::new(name).await;
-        let (manager, redo) = if has_folder {
-            let manager = world.reserving().await;
-            yes(&manager, 1, take_lamp()).await;
-            let redo = yes(&manager, 2, take_lamp()).await;
-            (manager, redo)
-        } else {
-            let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-            process.promise(1).await;
-            process.promise(2).await;
-            (process.manager, Bytes::new())
-        };
-        let by_hand =
-            "insert into sold values ('lamp'); update stock set free = free + 1 where item = 'lamp'";
-        world.run(by_hand).await;
-        // A mark survives even a mistaken abort.
-        for (number, settlement) in [
-            (1, Settlement::Commit),
-            (2, Settlement::Abort),
-            (1, Settlement::Abort),
-            (3, Settlement::Commit),
-        ] {
-            manager.settle(transaction(number), settlement).await.unwrap();
-        }
-        assert_eq!(manager.prepared().await.unwrap(), []);
-        commit(&manager, 1, redo.clone()).await;
-        manager.abort(transaction(2), Some(redo)).await.unwrap();
-        assert_eq!(world.lamps().await, (19, 1), "{name}");
-    }
-}
-
-#[tokio::test]
 async fn a_refusal_releases_table_locks() {
     for (name, has_folder) in [("table_locks", true), ("table_locks_shared", false)] {
         let world = World::new(name).await;
@@ -157,19 +61,6 @@ async fn a_refusal_releases_table_locks() {
 }
 
 #[tokio::test]
-async fn a_reservation_that_was_deleted_by_hand_is_reported_as_lost() {
-    let world = World::new("by_hand").await;
-    let manager = world.reserving().await;
-    let redo = yes(&manager, 1, take_lamp()).await;
-    world.run("delete from unanimo_branches").await;
-    let error = manager.commit(transaction(1), redo).await.unwrap_err();
-    assert!(matches!(error, ResourceError::Failed { .. }));
-    assert!(error.to_string().starts_with("a promise is lost"), "{error}");
-    assert_eq!(world.lamps().await, (19, 0), "a lost reservation was confirmed");
-    assert_eq!(manager.prepared().await.unwrap(), []);
-}
-
-#[tokio::test]
 async fn an_operation_is_stored_verbatim_despite_the_session_charset() {
     let world = World::new("session_charset").await;
     let manager = world.reserving().await;
@@ -177,30 +68,6 @@ async fn an_operation_is_stored_verbatim_despite_the_session_charset() {
     yes(&manager, 1, operation.clone()).await;
     let stored: Vec<Vec<u8>> = world.rows("select operation from unanimo_branches").await;
     assert_eq!(stored, [operation.to_vec()]);
-}
-
-#[tokio::test]
-async fn an_interrupted_call_is_killed_on_the_server() {
-    let world = World::new("interrupted_call").await;
-    let manager = world.reserving().await;
-    let waits = "select count(*) from information_schema.processlist where db = 'interrupted_call' and info like 'select sleep%'";
-    let take = "update stock set free = free - 1 where item = 'lamp'";
-    let (interrupted, script) = (manager.clone(), Script::new(&[take, "select sleep(600)"]).bytes());
-    let called = tokio::spawn(async move { interrupted.prepare(transaction(1), script).await });
-    world.wait_until(waits).await;
-    called.abort();
-    assert!(called.await.unwrap_err().is_cancelled());
-    manager.abort(transaction(1), None).await.unwrap();
-    assert_eq!(world.rows::<i64>(waits).await, [0]);
-    // Succeeds only if the row is unlocked.
-    yes(&manager, 2, take_lamp()).await;
-    // Calls of an earlier run are killed as well.
-    let (earlier, script) = (manager.clone(), Script::new(&["select sleep(600)"]).bytes());
-    let called = tokio::spawn(async move { earlier.prepare(transaction(3), script).await });
-    world.wait_until(waits).await;
-    world.reserving().await;
-    assert_eq!(world.rows::<i64>(waits).await, [0]);
-    assert!(called.await.unwrap().is_err());
 }
 
 #[tokio::test]
@@ -273,7 +140,7 @@ impl Reservation for PanickingReservation {
 #[tokio::test]
 async fn a_panic_is_rolled_back() {
     let world = World::new("panics").await;
-    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+    let server = open(world.options()).await;
     let manager = server.reservation(PanickingReservation);
     let panicking = manager.clone();
     let called = tokio::spawn(async move { panicking.prepare(transaction(1), take_lamp()).await });
@@ -282,22 +149,6 @@ async fn a_panic_is_rolled_back() {
     let free = "set innodb_lock_wait_timeout = 0; update stock set free = 20 where item = 'lamp'";
     world.run(free).await;
     assert_eq!(world.lamps().await, (20, 0));
-}
-
-#[tokio::test]
-async fn a_second_operation_is_refused_with_a_hint_to_use_xa() {
-    let world = World::new("one_operation").await;
-    let manager = world.reserving().await;
-    let redo = yes(&manager, 1, take_lamp()).await;
-    let extended = manager.extend(transaction(1), redo, take_lamp()).await.unwrap();
-    assert!(matches!(extended, Preparation::NoWith(reason) if reason.contains("MariaDb::xa")));
-}
-
-#[tokio::test]
-async fn with_a_data_folder_a_malformed_operation_needs_no_connection() {
-    let manager = World::new("malformed").await.reserving().await;
-    let vote = manager.prepare(transaction(1), "{".into()).now_or_never();
-    assert!(matches!(vote, Some(Ok(Preparation::NoWith(_)))), "{vote:?}");
 }
 
 /// The server stores such an operation outside of its row.
@@ -334,29 +185,9 @@ async fn a_large_reservation_is_decided_after_a_column_was_added() {
 }
 
 #[tokio::test]
-async fn a_backlog_of_decisions_refuses_a_reservation_at_the_queue_deadline() {
-    let world = World::new("backlog_deadline").await;
-    let mut options = world.options();
-    options.finishing_connections = 1;
-    let timeout = options.operation_timeout;
-    let manager = world.reserving_with(options).await;
-    let redo = yes(&manager, 0, take_lamp()).await;
-    // Polled only once, so the backlog stays.
-    let mut backlog = join_all((0..10).map(|_| manager.commit(transaction(0), redo.clone())));
-    assert!(futures::poll!(&mut backlog).is_pending());
-    tokio::time::pause();
-    let refused = tokio::time::timeout(timeout * 3 / 4, manager.prepare(transaction(1), take_lamp())).await;
-    let error = refused.unwrap().unwrap_err().to_string();
-    assert!(error.contains("backlog of decisions"), "{error}");
-}
-
-#[tokio::test]
 async fn a_forbidden_file_is_a_final_no() {
-    let server = start_server(&[("secure-file-priv", "/usr")]);
-    let manager = World::at(&server.url(""), "forbidden_file")
-        .await
-        .reserving()
-        .await;
+    // The common server has `secure_file_priv`.
+    let manager = World::new("forbidden_file").await.reserving().await;
     let export = Script::new(&["select 1 into outfile 'export'"]);
     let reason = no(&manager, 1, export.bytes()).await;
     assert!(

@@ -1,210 +1,58 @@
-//! Reservations without a data folder: any process can apply the decision on another process's promise.
+//! The journal of reservations without a data folder: its generations, positions and locks.
 
 use std::cell::Cell;
-use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::Instant;
-use unanimo_core::{Generation, RequestHash};
-use unanimo_harness::MariaDbServer;
-use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions, Reservations};
-use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
+use unanimo_mariadb::{ConnectError, MariaDb, MariaDbOptions};
+use unanimo_participant::shared_journal::{Lookup, Promise};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _, Settlement};
 
 use crate::crashes::start_unflushed;
+use crate::dialect::{numbers, open};
+use crate::per_database::reserving_processes::{RECORD, REQUEST, ReservingProcess, start_two};
 use crate::support::{
-    CANCEL, EXPECT_ONE_ROW, Script, Scripts, TIMEOUT, World, abort, by_flavor, commit, connect_with_retry,
-    no, numbers, start_server, take_lamp, transaction,
+    CANCEL, EXPECT_ONE_ROW, Script, TIMEOUT, World, abort, by_flavor, commit, journal_at, start_server,
+    transaction,
 };
 
-pub(crate) const REQUEST: RequestHash = RequestHash::from_bytes([7; 32]);
-pub(crate) const RECORD: &[u8] = b"record";
-
-/// A process that the cluster has confirmed.
-pub(crate) struct ReservingProcess {
-    pub(crate) manager: Reservations<Scripts>,
-    pub(crate) journal: Arc<dyn SharedJournal>,
-}
-
-impl ReservingProcess {
-    pub(crate) async fn start(world: &World, address: &str) -> Self {
-        Self::start_with(world.options(), address).await
-    }
-
-    pub(crate) async fn start_with(mut options: MariaDbOptions, address: &str) -> Self {
-        options.shares_journal = true;
-        let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
-        let manager = server.reservation(Scripts);
-        let journal = manager.shared_journal().unwrap();
-        let process = Self { manager, journal };
-        process.confirm(address).await;
-        process
-    }
-
-    async fn confirm(&self, address: &str) -> Generation {
-        let generation = self.journal.heartbeat(address).await.unwrap().witness.generation;
-        self.journal.confirm(generation, None).await.unwrap();
-        // Other processes learn of the confirmation with their next heartbeat.
-        self.send_heartbeat(address).await;
-        generation
-    }
-
-    /// Without a heartbeat for five seconds a process counts as dead.
-    pub(crate) async fn send_heartbeat(&self, address: &str) {
-        self.journal.heartbeat(address).await.unwrap();
-    }
-
-    /// Takes a lamp, and promises it.
-    pub(crate) async fn promise(&self, number: u64) -> Promise {
-        self.promise_operation(number, take_lamp()).await
-    }
-
-    pub(crate) async fn promise_operation(&self, number: u64, operation: Bytes) -> Promise {
-        self.reserve(number, operation).await;
-        let promised = self.journal.promise(transaction(number), REQUEST, RECORD.into());
-        promised.await.unwrap()
-    }
-
-    /// Reserves a lamp in this process without promising it, and returns the redo.
-    pub(crate) async fn hold(&self, number: u64) -> Bytes {
-        self.reserve(number, take_lamp()).await
-    }
-
-    async fn reserve(&self, number: u64, operation: Bytes) -> Bytes {
-        match self
-            .manager
-            .prepare(transaction(number), operation)
-            .await
-            .unwrap()
-        {
-            Preparation::Yes { redo } => redo,
-            other => panic!("{other:?}"),
-        }
-    }
-
-    async fn assert_owned_elsewhere(&self, number: u64) {
-        let error = self.manager.prepare(transaction(number), take_lamp()).await;
-        let error = error.unwrap_err().to_string();
-        assert!(error.contains("another process"), "{error}");
-    }
-
-    pub(crate) async fn find(&self, number: u64) -> Lookup {
-        self.journal.find(transaction(number)).await.unwrap()
-    }
-}
-
 #[tokio::test]
-async fn any_process_applies_a_decision_exactly_once() {
-    let world = World::new("any_process").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    // Leaves a single lamp.
-    world.run("update stock set free = 1 where item = 'lamp'").await;
-    let held = first.hold(1).await;
-    first.send_heartbeat("127.0.0.1:1").await;
-    second.assert_owned_elsewhere(1).await;
-    let by = Some("127.0.0.1:1".to_owned());
-    assert_eq!(second.find(1).await, Lookup::Held { by });
-    assert_eq!(first.find(1).await, Lookup::Held { by: None });
-    let promise = first.journal.promise(transaction(1), REQUEST, RECORD.into());
-    let Promise::Yes(witness) = promise.await.unwrap() else {
-        panic!("expected a promise")
-    };
-    // The vote must not be "sold out", because the other process has reserved the lamp for the same
-    // transaction.
-    second.assert_owned_elsewhere(1).await;
-    // This redo dates from before the promise, so an abort that passes it leaves the promise intact.
-    first.manager.abort(transaction(1), Some(held)).await.unwrap();
-    let record = Bytes::from_static(RECORD);
-    assert_eq!(second.find(1).await, Lookup::Promised { witness, record });
-    for process in [&second, &first, &second] {
-        process
-            .manager
-            .commit(transaction(1), Bytes::new())
-            .await
-            .unwrap();
-        assert_eq!(world.lamps().await, (0, 1));
-    }
-    second.assert_owned_elsewhere(1).await;
-    assert_eq!(first.find(1).await, Lookup::Committed { request: REQUEST });
-    assert!(first.journal.sync().await.unwrap() > witness);
-
-    // With a single lamp, the second promise succeeds only if the first abort has returned it. A late Prepare
-    // is refused.
-    world.run("update stock set free = 1 where item = 'lamp'").await;
-    for number in 2..4 {
-        assert!(matches!(first.promise(number).await, Promise::Yes(_)));
-        for process in [&second, &first] {
-            let aborted = process.manager.abort(transaction(number), Some(Bytes::new()));
-            aborted.await.unwrap();
-        }
-        assert_eq!(first.find(number).await, Lookup::Nothing);
-        let late = second.promise(number).await;
-        assert!(
-            matches!(&late, Promise::No { reason } if reason.contains("aborted")),
-            "{late:?}"
-        );
-    }
-
-    // After the ids were closed, only promises in doubt keep their rows.
-    assert!(matches!(first.promise(4).await, Promise::Yes(_)));
-    let below = transaction(5);
-    first.journal.close_below(below).await.unwrap();
-    assert_eq!(first.find(1).await, Lookup::Closed { below });
-    assert!(matches!(second.find(4).await, Lookup::Promised { .. }));
-    let rows: i64 = world
-        .rows("select count(*) from unanimo_promises where transaction <> ''")
-        .await[0];
-    assert_eq!(rows, 1);
-    second
-        .manager
-        .abort(transaction(4), Some(Bytes::new()))
-        .await
-        .unwrap();
-    let closed = second.promise(3).await;
+async fn a_late_prepare_of_an_aborted_transaction_is_refused() {
+    let (world, first, second) = start_two("late_prepare").await;
+    first.promise(1).await;
+    second.abort(1).await;
+    first.abort(1).await;
+    second.hold(1).await;
+    let late = second
+        .journal
+        .promise(transaction(1), REQUEST, RECORD.into())
+        .await;
     assert!(
-        matches!(&closed, Promise::No { reason } if reason.contains("closed")),
-        "{closed:?}"
+        matches!(&late, Ok(Promise::No { reason }) if reason.contains("aborted")),
+        "{late:?}"
     );
-    assert_eq!(world.lamps().await, (1, 1));
-}
-
-#[tokio::test]
-async fn a_repeated_reservation_does_not_hide_that_its_transaction_is_closed() {
-    let world = World::new("closed_repeat").await;
-    let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    world.run("update stock set free = 1 where item = 'lamp'").await;
-    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
-    process
-        .manager
-        .commit(transaction(1), Bytes::new())
-        .await
-        .unwrap();
-    let below = transaction(2);
-    process.journal.close_below(below).await.unwrap();
-
-    // The transaction has taken the last lamp, and no mark records its commit.
-    process.assert_owned_elsewhere(1).await;
-    world.run("update stock set free = 1 where item = 'lamp'").await;
-    process.hold(1).await;
-    assert_eq!(process.find(1).await, Lookup::Closed { below });
+    assert_eq!(world.lamps().await, (20, 0));
+    first.journal.close_below(transaction(2)).await.unwrap();
+    assert_eq!(
+        world
+            .number("select count(*) from unanimo_promises where transaction <> ''")
+            .await,
+        0
+    );
 }
 
 /// A MyISAM table counts the calls of `confirm`, because a rollback does not undo its changes.
 #[tokio::test]
 async fn confirm_does_not_run_again_after_another_process_has_committed() {
-    let world = World::new("confirmed_once").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
+    let (world, first, second) = start_two("confirmed_once").await;
     world.run("create table calls (a int) engine = MyISAM").await;
     let counting = Script {
         confirm: vec!["insert into calls values ()".to_owned()],
         ..Script::default()
     };
-    let promised = first.promise_operation(1, counting.bytes()).await;
-    assert!(matches!(promised, Promise::Yes(_)), "{promised:?}");
+    first.promise_operation(1, counting.bytes()).await;
     for process in [&second, &first] {
         let committed = process.manager.commit(transaction(1), Bytes::new());
         committed.await.unwrap();
@@ -213,31 +61,13 @@ async fn confirm_does_not_run_again_after_another_process_has_committed() {
 }
 
 #[tokio::test]
-async fn a_manual_commit_is_visible_to_every_process() {
-    let world = World::new("settled").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    assert!(matches!(first.promise(1).await, Promise::Yes(_)));
-    world.run("delete from unanimo_promises").await;
-    let lost = second.manager.commit(transaction(1), Bytes::new()).await;
-    assert!(lost.is_err());
-    first.journal.settle(transaction(1), REQUEST).await.unwrap();
-    assert_eq!(second.find(1).await, Lookup::Committed { request: REQUEST });
-    second.manager.commit(transaction(1), Bytes::new()).await.unwrap();
-}
-
-#[tokio::test]
 async fn closing_does_not_wait_for_a_running_decision() {
     let world = World::new("closing_locked").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
     for number in 1..3 {
-        assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+        process.promise(number).await;
     }
-    process
-        .manager
-        .commit(transaction(1), Bytes::new())
-        .await
-        .unwrap();
+    process.commit(1).await;
     // A decision locks the row of its promise while the service's method runs.
     let in_doubt = transaction(2).to_string();
     let lock = format!(
@@ -265,23 +95,6 @@ async fn a_promise_succeeds_if_the_watermark_advances_after_its_snapshot() {
     assert!(matches!(promised, Promise::Yes(_)), "{promised:?}");
 }
 
-#[tokio::test]
-async fn a_lookup_finds_the_process_of_a_read_only_branch() {
-    let world = World::new("looking").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    first.journal.lock(transaction(1)).await.unwrap();
-    first.send_heartbeat("127.0.0.1:1").await;
-    let by = Some("127.0.0.1:1".to_owned());
-    assert_eq!(second.find(1).await, Lookup::Held { by });
-    second.assert_owned_elsewhere(1).await;
-    assert!(second.journal.lock(transaction(1)).await.is_err());
-    assert!(!second.journal.unlock(transaction(1)).await.unwrap());
-    assert!(first.journal.unlock(transaction(1)).await.unwrap());
-    assert!(!first.journal.unlock(transaction(1)).await.unwrap());
-    second.hold(1).await;
-}
-
 /// A demoted primary keeps the liveness lock, but may lack the promises of its successor.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lookup_fails_while_the_server_is_read_only() {
@@ -300,10 +113,14 @@ async fn a_lookup_fails_while_the_server_is_read_only() {
 async fn a_generation_lasts_as_long_as_a_process_is_alive() {
     let world = World::new("alive").await;
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let begun = first.confirm("127.0.0.1:1").await;
-    let Promise::Yes(promised) = first.promise(1).await else {
-        panic!("expected a promise")
-    };
+    let begun = first
+        .journal
+        .heartbeat("127.0.0.1:1")
+        .await
+        .unwrap()
+        .witness
+        .generation;
+    let promised = first.promise(1).await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
     first.journal.leave().await.unwrap();
     let state = second.journal.heartbeat("127.0.0.1:2").await.unwrap();
@@ -318,7 +135,8 @@ async fn a_generation_lasts_as_long_as_a_process_is_alive() {
     assert!(second.journal.sync().await.is_err());
 
     // A process may detect late that it has lost its liveness lock.
-    second.confirm("127.0.0.1:2").await;
+    journal_at(&second.manager, "127.0.0.1:2").await;
+    second.send_heartbeat("127.0.0.1:2").await;
     second.hold(2).await;
     let lock_holder = "is_used_lock(concat('unanimo/test/alive/alive/', session))";
     let connection = format!("select {lock_holder} from unanimo_processes");
@@ -340,9 +158,9 @@ async fn a_generation_lasts_as_long_as_a_process_is_alive() {
 #[tokio::test]
 async fn a_promise_costs_one_forced_write() {
     const PROMISES: u64 = 24;
-    // The default temporary folder may be in memory, where the server forces no writes.
-    let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let server = MariaDbServer::start(&disk.path().join("server"), &[]).unwrap();
+    // A server on the disk, without forced writes in the background. MySQL's log threads would force each
+    // change of the log as soon as they see it, whether or not a commit waits for it.
+    let server = start_unflushed("forced");
     let world = World::at(&server.url(""), "forced").await;
     world.run("update stock set free = 1000000").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
@@ -352,11 +170,11 @@ async fn a_promise_costs_one_forced_write() {
             .await[0]
             .1
     };
-    let deadline = Instant::now() + 10 * TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     for first in (0..).step_by(PROMISES as usize) {
         let before = count().await;
         for number in first..first + PROMISES {
-            assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+            process.promise(number).await;
         }
         let written = count().await - before;
         assert!(written >= PROMISES, "{written} forced writes");
@@ -390,7 +208,7 @@ async fn xa_without_a_data_folder_is_refused_with_a_remedy() {
     let world = World::new("xa_without_folder").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    let server = open(options.clone()).await;
     let error = server.xa().await.err().unwrap();
     assert!(matches!(error, ConnectError::XaWithoutFolder));
     assert!(
@@ -467,7 +285,7 @@ async fn a_waiting_sync_blocks_a_new_generation_but_no_promise() {
             _ = &mut sync => continue,
             () = world.wait_until(is_waiting) => {}
         }
-        assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+        process.promise(number).await;
         let begin_generation = "select 1 from unanimo_participants for update nowait";
         let begun = world.connect().await.query_drop(begin_generation).await;
         if world.rows::<i64>(is_waiting).await == [1] {
@@ -489,7 +307,7 @@ async fn a_lookup_overtakes_a_backlog_of_decisions_and_a_reservation_waits_for_i
         options.finishing_connections = 1;
         let process = ReservingProcess::start_with(options, "127.0.0.1:1").await;
         for number in 0..BACKLOG {
-            assert!(matches!(process.promise(number).await, Promise::Yes(_)));
+            process.promise(number).await;
         }
         let applied = Cell::new(0);
         let apply = async |number| {
@@ -512,19 +330,6 @@ async fn a_lookup_overtakes_a_backlog_of_decisions_and_a_reservation_waits_for_i
     }
 }
 
-/// A process needs this position to detect that another process's vote has overtaken its registration.
-#[tokio::test]
-async fn a_heartbeat_shows_the_position_of_another_process() {
-    let world = World::new("overtaken").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    let heartbeat = async || first.journal.heartbeat("127.0.0.1:1").await.unwrap().witness;
-    let synced = first.journal.sync().await.unwrap();
-    assert_eq!(heartbeat().await, synced);
-    assert!(matches!(second.promise(1).await, Promise::Yes(_)));
-    assert!(heartbeat().await > synced);
-}
-
 #[tokio::test]
 async fn a_no_after_a_cancelled_statement_keeps_its_reason() {
     let world = World::new("cancelled_no").await;
@@ -543,7 +348,7 @@ async fn a_repeated_manual_abort_makes_the_first_one_durable() {
     let mut server = start_unflushed("settled");
     let world = World::at(&server.url(""), "settled").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
+    process.promise(1).await;
     // The first commit is visible, but not durable.
     for flush in [0, 1] {
         world
@@ -558,60 +363,6 @@ async fn a_repeated_manual_abort_makes_the_first_one_durable() {
     server.restart().unwrap();
     let waiting = "select count(waiting_since) from unanimo_promises";
     assert_eq!(world.rows::<i64>(waiting).await, [0]);
-}
-
-#[tokio::test]
-async fn a_duplicate_of_a_promised_reservation_does_not_vote_read_only() {
-    let world = World::new("idempotent_reserve").await;
-    let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
-    assert!(matches!(first.promise(1).await, Promise::Yes(_)));
-    let nothing_to_do = Script {
-        only_reads: true,
-        ..Script::default()
-    };
-    let vote = |number| second.manager.prepare(transaction(number), nothing_to_do.bytes());
-    let error = vote(1).await.unwrap_err().to_string();
-    assert!(error.contains("another process"), "{error}");
-    assert_eq!(vote(2).await.unwrap(), Preparation::ReadOnly);
-    // The second process also does not vote No if only the first process, which may be a later version, can
-    // parse the operation.
-    let unparsed = second
-        .manager
-        .prepare(transaction(1), "unknown kind".into())
-        .await;
-    let error = unparsed.unwrap_err().to_string();
-    assert!(error.contains("another process"), "{error}");
-    assert_eq!(first.find(2).await, Lookup::Nothing);
-}
-
-#[tokio::test]
-async fn the_wait_for_a_connection_takes_at_most_half_of_the_operation_timeout() {
-    let world = World::new("half_timeout").await;
-    let mut options = world.options();
-    options.connections = 1;
-    let process = ReservingProcess::start_with(options, "127.0.0.1:1").await;
-    process.hold(1).await;
-    tokio::time::pause();
-    let begun = Instant::now();
-    let reason = no(&process.manager, 2, take_lamp()).await;
-    assert!(reason.starts_with("busy: all database connections"), "{reason}");
-    assert_eq!(begun.elapsed().as_secs(), TIMEOUT.as_secs() / 2);
-}
-
-#[tokio::test]
-async fn an_address_is_listed_for_each_of_its_processes() {
-    let (world, address) = (World::new("one_address").await, "127.0.0.1:1");
-    let first = ReservingProcess::start(&world, address).await;
-    let second = ReservingProcess::start(&world, address).await;
-    // Repeated, because a stall may expire the first heartbeat.
-    for _ in 0..10 {
-        first.send_heartbeat(address).await;
-        if second.journal.heartbeat(address).await.unwrap().addresses == [address; 2] {
-            return;
-        }
-    }
-    panic!("the duplicate is not listed");
 }
 
 #[tokio::test]
@@ -656,7 +407,7 @@ async fn a_start_skips_the_rows_of_others_if_the_participant_is_new_or_has_the_d
             .position,
         position
     );
-    assert!(matches!(stopped.promise(1).await, Promise::Yes(_)));
+    stopped.promise(1).await;
     let scanned = count_scanned().await - before;
     assert!(scanned < 1000, "{scanned}");
 }

@@ -2,10 +2,9 @@
 
 use unanimo_core::Operation;
 use unanimo_mariadb::{MariaDbOptions, Vote};
-use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, ResourceManager};
 
-use crate::reserving_processes::ReservingProcess;
+use crate::per_database::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
 use crate::support::{READ_PART_OF, Script, World, abort, by_flavor, commit, no, start_server, yes};
 
@@ -101,8 +100,7 @@ async fn each_method_of_a_shared_journal_starts_from_the_same_session() {
     let world = world_with_tenant("same_shared").await;
     let process = ReservingProcess::start_with(one_connection(&world), "127.0.0.1:1").await;
     for number in [1, 2] {
-        let promise = process.promise_operation(number, script(&world.name)).await;
-        assert!(matches!(promise, Promise::Yes(_)), "{promise:?}");
+        process.promise_operation(number, script(&world.name)).await;
         commit(&process.manager, number, Bytes::new()).await;
     }
     assert_same_sessions(&world, 4, 2).await;
@@ -114,7 +112,7 @@ async fn each_xa_branch_starts_from_the_same_session() {
     let mut options = one_connection(&world);
     // On MariaDB an exhausted pool would close the connection of each promise.
     options.connections = by_flavor(2, 1);
-    let manager = world.xa_with(options).await;
+    let manager = world.preparing_with(options).await;
     let mut reserve = changes(&world.name);
     // MySQL allows no temporary tables in an XA transaction.
     reserve.retain(|statement| !statement.contains("temporary"));

@@ -14,12 +14,11 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{Conn, Opts};
 use unanimo_mariadb::{ConnectError, ConnectionError, MariaDb, MariaDbOptions, ServerError};
-use unanimo_participant::shared_journal::Promise;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
 use crate::bindings::assert_binds;
-use crate::dialect::connect_escrow;
-use crate::reserving_processes::ReservingProcess;
+use crate::dialect::{connect_escrow, open};
+use crate::per_database::reserving_processes::ReservingProcess;
 use crate::suite::batches::Caller;
 use crate::suite::escrow::{TABLES, accounts, debit};
 use crate::suite::holds::id;
@@ -39,7 +38,7 @@ async fn expect_connect_error(options: MariaDbOptions) -> ConnectError {
 async fn a_stalled_start_check_times_out() {
     let world = World::new("stalled_check").await;
     // The first start creates the table.
-    connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+    open(world.options()).await;
     let mut blocker = world.connect().await;
     blocker
         .query_drop("lock tables unanimo_branches write")
@@ -99,7 +98,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
         )
         .await;
     // XA works with a binary log, too.
-    let manager = world.xa().await;
+    let manager = world.preparing().await;
     let redo = yes(&manager, 1, take_lamp()).await;
     commit(&manager, 1, redo).await;
 }
@@ -108,7 +107,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
 async fn a_server_that_has_become_unsafe_gets_no_new_connection() {
     let server = start_server(&[]);
     let world = World::at(&server.url(""), "became_unsafe").await;
-    let manager = world.xa().await;
+    let manager = world.preparing().await;
     world.run("set global innodb_flush_log_at_trx_commit = 2").await;
     // Each branch keeps its connection, so the pool has to log in again.
     for number in 1.. {
@@ -151,7 +150,7 @@ async fn the_server_rolls_back_a_branch_that_stays_idle() {
     let world = World::new("idle_branch").await;
     let mut options = world.options();
     options.idle_timeout = Duration::from_secs(1);
-    let manager = world.xa_with(options).await;
+    let manager = world.preparing_with(options).await;
     // A stall between two statements of the operation exceeds the idle timeout, too.
     let mut number = 1;
     loop {
@@ -191,7 +190,7 @@ async fn galera_supports_reservations_but_not_xa() {
     let escrow = Caller::start(connect_escrow(world.options(), accounts()).await.unwrap(), "").await;
     escrow.votes(10, [debit("ann", 1), debit("bob", 1)]).await;
     assert_eq!(escrow.commit_all(10..12).await, [true; 2]);
-    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+    let server = open(world.options()).await;
     let error = server.xa().await.err().unwrap();
     assert!(
         matches!(error, ConnectError::Server(ServerError::Galera)),
@@ -208,9 +207,9 @@ async fn galera_supports_reservations_but_not_xa() {
     let first = ReservingProcess::start(&world, "127.0.0.1:1").await;
     let second = ReservingProcess::start(&world, "127.0.0.1:2").await;
     for number in [3, 4] {
-        assert!(matches!(first.promise(number).await, Promise::Yes(_)));
+        first.promise(number).await;
     }
-    second.manager.commit(transaction(3), Bytes::new()).await.unwrap();
+    second.commit(3).await;
     let aborted = second.manager.abort(transaction(4), Some(Bytes::new()));
     aborted.await.unwrap();
     assert_eq!(world.lamps().await, (18, 2));
@@ -237,7 +236,7 @@ async fn an_operation_beyond_the_packet_limit_gets_a_final_no() {
     let large = Script::new(&[&format!("do '{}'", "x".repeat(70_000))]).bytes();
     // Fits as a statement, but not in the row of its reservation.
     let unstorable = Script::new(&[&format!("do '{}'", "x".repeat(50_000))]).bytes();
-    let xa = World::at(&server.url(""), "packet_xa").await.xa().await;
+    let xa = World::at(&server.url(""), "packet_xa").await.preparing().await;
     let world = World::at(&server.url(""), "packet_reservations").await;
     let manager = world.reserving().await;
     for reason in [
@@ -269,7 +268,7 @@ async fn missing_privileges_are_reported_with_the_grant() {
             panic!("{error}");
         };
         world.run(sql).await;
-        connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+        open(options.clone()).await;
         if shares_journal {
             // Fails if the first error lacked this table, and makes the second error need it.
             world.run("revoke all on unanimo_holds from no_rights@'%'").await;
@@ -293,7 +292,7 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
     observer.query_drop(unusual).await.unwrap();
     let mut shared = world.options();
     shared.shares_journal = true;
-    connect_with_retry(|| MariaDb::connect_with(shared.clone())).await;
+    open(shared.clone()).await;
     let earlier = world.reserving().await;
     let promises = [
         yes(&earlier, 1, take_lamp()).await,
@@ -316,14 +315,14 @@ async fn unusual_session_defaults_of_the_server_do_no_harm() {
 async fn both_kinds_of_promise_work_in_oracle_mode() {
     let server = start_mariadb(&[("sql-mode", "oracle,empty_string_is_null,strict_trans_tables")]);
     let world = World::at(&server.url(""), "oracle_xa").await;
-    let xa = world.xa().await;
+    let xa = world.preparing().await;
     commit(&xa, 1, yes(&xa, 1, take_lamp()).await).await;
     assert_eq!(world.lamps().await.0, 19);
     assert_binds(&xa).await;
 
     let world = World::at(&server.url(""), "oracle_reservations").await;
     let process = ReservingProcess::start(&world, "127.0.0.1:1").await;
-    assert!(matches!(process.promise(1).await, Promise::Yes(_)));
+    process.promise(1).await;
     commit(&process.manager, 1, Bytes::new()).await;
     process.journal.sync().await.unwrap();
     process.journal.close_below(transaction(2)).await.unwrap();
@@ -374,12 +373,7 @@ async fn a_changed_password_needs_no_restart() {
     let manager = world.reserving_with(options).await;
     let redo = yes(&manager, 1, take_lamp()).await;
     set("second").await;
-    let connections = "select id from information_schema.processlist where user = 'password_user'";
-    let mut killing = world.connect().await;
-    for id in world.rows::<i64>(connections).await {
-        // Ignores the error, because the connection may have just ended.
-        let _ = killing.query_drop(format!("kill {id}")).await;
-    }
+    world.kill_sessions("user = 'password_user'").await;
     // Only the second attempt's error is checked, because the first may come from a closed connection.
     manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
     let error = manager.prepare(transaction(2), take_lamp()).await.unwrap_err();
@@ -421,7 +415,7 @@ async fn an_unanswered_search_for_earlier_connections_times_out() {
     let (search, withheld) = ("select distinct is_used_lock", Arc::new(Notify::new()));
     tokio::spawn(withhold(listener, (host, port), search, Arc::clone(&withheld)));
     let options = MariaDbOptions::new(&url, &world.participant());
-    let server = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    let server = open(options.clone()).await;
     let manager = server.reservation(Scripts);
     let mut recovery = Box::pin(manager.prepared());
     tokio::select! {
@@ -462,7 +456,7 @@ impl Subscriber for Warnings {
 /// Connects, and returns the warnings of the start check.
 pub(crate) async fn start_warnings(options: MariaDbOptions) -> String {
     let warnings = Warnings::default();
-    let connecting = connect_with_retry(|| MariaDb::connect_with(options.clone()));
+    let connecting = open(options.clone());
     connecting.with_subscriber(warnings.clone()).await;
     warnings.0.lock().unwrap().clone()
 }
@@ -538,7 +532,7 @@ async fn the_url_may_have_an_ipv6_address() {
         Arc::default(),
     ));
     let options = MariaDbOptions::new(&url, &world.participant());
-    connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    open(options.clone()).await;
 }
 
 /// Sends the handshake, and requests a switch to the `ed25519` authentication plugin, as a server does for an
@@ -577,34 +571,6 @@ async fn a_missing_authentication_plugin_is_reported_with_the_remedy() {
     .await;
     assert!(error.contains("`ed25519` authentication plugin"), "{error}");
     assert!(error.contains("use mysql_native_password"), "{error}");
-}
-
-#[tokio::test]
-async fn timeouts_may_be_unlimited() {
-    let world = World::new("unlimited").await;
-    let mut participant = world.participant();
-    participant.joined_for_at_most = Duration::MAX;
-    let mut options = MariaDbOptions::new(&world.url, &participant);
-    (options.operation_timeout, options.lock_timeout) = (Duration::MAX, Duration::MAX);
-    let manager = world.reserving_with(options).await;
-    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
-}
-
-#[tokio::test]
-async fn an_empty_mariadb_pool_gets_a_connection_and_an_unlimited_one_is_refused() {
-    let world = World::new("pool_sizes").await;
-    let mut options = world.options();
-    (options.connections, options.finishing_connections) = (usize::MAX, usize::MAX);
-    let error = MariaDb::connect_with(options.clone())
-        .await
-        .err()
-        .unwrap()
-        .to_string();
-    assert!(error.contains("max_connections"), "{error}");
-    (options.connections, options.finishing_connections) = (0, 0);
-    let manager = world.reserving_with(options).await;
-    commit(&manager, 1, yes(&manager, 1, take_lamp()).await).await;
-    assert_eq!(world.lamps().await, (19, 1));
 }
 
 #[tokio::test]

@@ -6,11 +6,10 @@ use unanimo_mariadb::{Reservations, Vote};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _, Settlement};
 use unanimo_sql::Dialect;
 
-use crate::reserving_processes::ReservingProcess;
+use crate::per_database::reserving_processes::ReservingProcess;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{EXPECT_ONE_ROW, Script, Scripts, World, no, transaction, yes};
+use crate::support::{EXPECT_ONE_ROW, SELL, Script, Scripts, World, no, transaction, yes};
 
-const SELL: &str = "insert into sold values ('lamp')";
 const FAIL: &str = "signal sqlstate '45000' set message_text = 'sold out'";
 
 const NOT_CLEAN: &str = "its committed changes are not rolled back";
@@ -249,10 +248,7 @@ async fn nothing_is_written_after_a_stray_end_and_the_end_is_reported() {
     for (number, ending) in mistakes::endings(Dialect::MariaDb).iter().enumerate() {
         let world = World::new(&format!("stray_ending_{number}")).await;
         world.run(&mistakes::set_up(Dialect::MariaDb, &world.name)).await;
-        let ends = Script {
-            ignores_errors: true,
-            ..Script::new(&[&[EFFECT], ending.statements].concat())
-        };
+        let ends = Script::new(&[&[EFFECT], ending.statements].concat()).ignoring_errors();
         let assert_moves = async |calls: u8| {
             assert_eq!(
                 world.rows::<u8>(MOVES).await,

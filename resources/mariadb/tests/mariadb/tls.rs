@@ -8,6 +8,7 @@ use tokio::time::{Instant, interval};
 use unanimo_harness::{make_certificates, rerun_test};
 use unanimo_mariadb::{ConnectionError, Connector, MariaDb, MariaDbOptions};
 
+use crate::dialect::open;
 use crate::support::{TIMEOUT, World, by_flavor, connect_with_retry, start_server};
 
 /// The variable that passes the server to a child process with its own system trust store.
@@ -61,7 +62,7 @@ async fn the_server_certificate_is_verified() {
             "untrusted/ca.crt",
         ),
     ] {
-        connect_with_retry(|| MariaDb::connect_with(options(host, settings, issuers))).await;
+        open(options(host, settings, issuers)).await;
     }
     for (host, settings, issuers, expected) in [
         ("127.0.0.1", checked, "root.crt", "not valid for name"),
@@ -112,7 +113,7 @@ async fn the_server_certificate_is_verified() {
         ..options("localhost", &format!("?ssl_ca={}", file(name).display()), name)
     };
     for (name, issuers) in [("root.crt", None), ("untrusted/ca.crt", Some("root.crt"))] {
-        connect_with_retry(|| MariaDb::connect_with(in_url(name, issuers))).await;
+        open(in_url(name, issuers)).await;
     }
     for (name, expected) in [
         ("untrusted/ca.crt", "invalid peer certificate"),

@@ -7,13 +7,13 @@ use futures::future::join;
 use tokio::sync::Barrier;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
 use unanimo_mariadb::mysql_async::{self, Conn, Pool};
-use unanimo_mariadb::{BoxError, MariaDb, Reservation, Sql, Vote};
+use unanimo_mariadb::{BoxError, Reservation, Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 
+use crate::dialect::{numbers, open, open_preparing};
 use crate::support::{
     CANCEL, CANCEL_THEN, EXPECT_ONE_ROW, LOSE_CONNECTION, READ_PART_OF, Script, Scripts, TIMEOUT,
-    Transparent, World, abort, commit, connect_with_retry, connect_xa, lose_connection, no, numbers,
-    take_lamp, transaction, vote, yes,
+    Transparent, World, abort, commit, lose_connection, no, take_lamp, transaction, vote, yes,
 };
 
 const TAKE: &str = "update stock set free = free - 1 where item = 'lamp'";
@@ -60,8 +60,8 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
 
     // The same sequence with this library: another run commits the branch.
     let world = World::on_mariadb("not_naive").await;
-    let redo = yes(&world.xa().await, 1, take_lamp()).await;
-    commit(&world.xa().await, 1, redo).await;
+    let redo = yes(&world.preparing().await, 1, take_lamp()).await;
+    commit(&world.preparing().await, 1, redo).await;
     assert_eq!(world.lamps().await, (19, 0));
     world
         .run(&format!("set innodb_lock_wait_timeout = 0; {TAKE}"))
@@ -74,7 +74,7 @@ async fn a_pool_that_resets_the_preparing_connection_loses_the_commit() {
 async fn a_decision_takes_effect_after_a_stall_while_the_server_detaches_the_branch() {
     let decide = async |name: &str, commits: bool| {
         let world = World::on_mariadb(name).await;
-        let manager = world.xa().await;
+        let manager = world.preparing().await;
         let (tx, redo) = (transaction(1), Bytes::from_static(&[2, 0, 0, 0, 7]));
         let branch = format!("'{tx}/00000007','test/{name}/{name}'");
         let mark =
@@ -122,13 +122,13 @@ async fn xaer_nota_does_not_prove_that_a_branch_is_gone() {
     preparing.query_drop("xa rollback 'nota'").await.unwrap();
 
     // This library commits although connections of an earlier run are still open.
-    let earlier = world.xa().await;
+    let earlier = world.preparing().await;
     let (first, second) = (
         yes(&earlier, 1, take_lamp()).await,
         Script::new(&["insert into sold values ('lamp')"]).bytes(),
     );
     yes(&earlier, 2, second).await;
-    let manager = world.xa().await;
+    let manager = world.preparing().await;
     commit(&manager, 1, first).await;
     abort(&manager, 2, None).await;
     assert_eq!(world.lamps().await, (19, 0));
@@ -187,7 +187,7 @@ impl unanimo_mariadb::Reservation for DeadlockingReservation {
 async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
     for ignores_errors in [false, true] {
         let world = World::new(&format!("deadlock_{ignores_errors}")).await;
-        let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
+        let server = open(world.options()).await;
         let reserving = server.reservation(DeadlockingReservation(Barrier::new(2)));
         let reserved = deadlock(&reserving, ignores_errors).await;
         check(&reserved, ignores_errors);
@@ -198,7 +198,7 @@ async fn a_deadlock_victim_votes_no_even_if_it_ignores_the_error() {
 
         let world = World::new(&format!("xa_deadlock_{ignores_errors}")).await;
         let both = Arc::new(Barrier::new(2));
-        let xa = connect_xa(world.options()).await;
+        let xa = open_preparing(world.options()).await;
         let xa = xa.operation_bytes(move |mut sql: Sql, operation: Bytes| {
             let both = Arc::clone(&both);
             async move { update_both_rows(&mut sql, &operation, &both).await }
@@ -247,7 +247,7 @@ async fn a_snapshot_isolation_conflict_is_a_retryable_no() {
     let world = World::on_mariadb("changed").await;
     let reserved = change_after_another(&world, &world.reserving().await).await;
     let world = World::on_mariadb("xa_changed").await;
-    let prepared = change_after_another(&world, &world.xa().await).await;
+    let prepared = change_after_another(&world, &world.preparing().await).await;
     for vote in [reserved, prepared] {
         let is_retryable_conflict = |reason: &str| reason.starts_with("busy:") && reason.contains("1020");
         assert!(
@@ -288,7 +288,7 @@ async fn a_cancelled_statement_prevents_a_yes_vote_and_its_connection_is_not_reu
     let reserving = World::new("cancelled_reserve").await;
     check(&reserving, reserving.reserving().await).await;
     let xa = World::new("cancelled_xa").await;
-    check(&xa, xa.xa().await).await;
+    check(&xa, xa.preparing().await).await;
 }
 
 #[tokio::test]
@@ -321,7 +321,7 @@ async fn a_lagging_confirm_is_applied_once_and_its_connection_is_not_reused() {
     let mut options = world.options();
     options.finishing_connections = 1;
     let is_armed = Arc::new(AtomicBool::new(false));
-    let database = connect_with_retry(|| MariaDb::connect_with(options.clone())).await;
+    let database = open(options.clone()).await;
     let manager = database.reservation(LaggingReservation(Arc::clone(&is_armed)));
     // The first round prepares the library's statements, and in the second round the replies lag.
     for (number, lags) in [(1, false), (3, true)] {
@@ -356,7 +356,7 @@ async fn an_ordinary_commit_needs_no_echo() {
 #[tokio::test]
 async fn errors_are_classified_behind_a_transparent_wrapper() {
     let world = World::new("transparent").await;
-    let manager = connect_xa(world.options()).await;
+    let manager = open_preparing(world.options()).await;
     let manager = manager.operation_bytes(async |mut sql: Sql, statement: Bytes| {
         let done = match statement == LOSE_CONNECTION {
             true => lose_connection(&mut sql).await,
@@ -424,5 +424,5 @@ async fn an_error_in_an_unread_result_is_the_reason_of_a_no() {
     let reserving = World::new("unread_reserve").await;
     check(&reserving, reserving.reserving().await).await;
     let xa = World::new("unread_xa").await;
-    check(&xa, xa.xa().await).await;
+    check(&xa, xa.preparing().await).await;
 }

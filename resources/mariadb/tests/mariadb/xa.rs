@@ -6,57 +6,21 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::join_all;
 use unanimo_mariadb::mysql_async::prelude::Queryable as _;
-use unanimo_mariadb::{MariaDb, Sql, Vote};
+use unanimo_mariadb::{Sql, Vote};
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager as _};
 
+use crate::dialect::{open, open_preparing};
 use crate::support::{
-    Script, TIMEOUT, World, abort, by_flavor, commit, connect_with_retry, connect_xa, no, open_xa,
-    start_server, take_lamp, transaction, vote, xa_id, yes,
+    SELL, Script, TIMEOUT, World, abort, by_flavor, commit, connect_preparing, no, start_server, take_lamp,
+    transaction, vote, yes,
 };
-
-const SELL: &str = "insert into sold values ('lamp')";
-
-#[tokio::test]
-async fn commit_is_idempotent_across_restarts() {
-    let world = World::new("xa_commits").await;
-    let manager = world.xa().await;
-    let redo = yes(&manager, 1, take_lamp()).await;
-    assert_eq!(world.lamps().await, (20, 0));
-    let again = world.xa().await;
-    assert_eq!(again.prepared().await.unwrap(), [transaction(1)]);
-    for manager in [&again, &again, &world.xa().await] {
-        commit(manager, 1, redo.clone()).await;
-        assert_eq!(world.lamps().await, (19, 0));
-    }
-}
-
-#[tokio::test]
-async fn abort_releases_locks_and_is_idempotent() {
-    let world = World::new("xa_aborts").await;
-    let mut options = world.options();
-    options.lock_timeout = Duration::ZERO;
-    let manager = world.xa_with(options).await;
-    let redo = yes(&manager, 1, take_lamp()).await;
-    let reason = no(&manager, 2, take_lamp()).await;
-    assert!(reason.starts_with("busy:") && reason.contains("1205"), "{reason}");
-    for redo in [Some(redo), None] {
-        abort(&manager, 1, redo).await;
-        assert_eq!(manager.prepared().await.unwrap(), []);
-    }
-    yes(&manager, 3, take_lamp()).await;
-    // Aborts a branch that was prepared before a restart, and whose redo never reached the journal.
-    let manager = world.xa().await;
-    abort(&manager, 3, None).await;
-    assert_eq!(manager.prepared().await.unwrap(), []);
-    yes(&manager, 4, take_lamp()).await;
-}
 
 #[tokio::test]
 async fn more_promises_than_connections_are_kept_and_committed() {
     let world = World::new("xa_many").await;
     let mut options = world.options();
     (options.connections, options.finishing_connections) = (3, 1);
-    let manager = world.xa_with(options).await;
+    let manager = world.preparing_with(options).await;
     let sell = Script::new(&[SELL]).bytes();
     let promises = join_all((0..20).map(|number| yes(&manager, number, sell.clone())));
     let promises = tokio::time::timeout(TIMEOUT, promises)
@@ -79,7 +43,7 @@ async fn a_prepared_branch_can_be_aborted_right_after_its_connection_is_closed()
         let world = World::new(&name).await;
         let mut options = world.options();
         (options.connections, options.lock_timeout) = (1, Duration::ZERO);
-        let manager = world.xa_with(options).await;
+        let manager = world.preparing_with(options).await;
         for number in 0..100 {
             yes(&manager, number, take_lamp()).await;
             abort(&manager, number, None).await;
@@ -96,7 +60,7 @@ async fn an_abort_waits_until_an_interrupted_connection_is_closed() {
     let world = World::new("xa_interrupted").await;
     let mut options = world.options();
     options.lock_timeout = Duration::ZERO;
-    let manager = world.xa_with(options).await;
+    let manager = world.preparing_with(options).await;
     let wait = "do get_lock('xa_interrupted', 600)";
     let mut other = world.connect().await;
     other.query_drop(wait).await.unwrap();
@@ -116,7 +80,7 @@ async fn an_abort_waits_until_an_interrupted_connection_is_closed() {
 #[tokio::test]
 async fn an_operation_cannot_end_its_transaction_itself() {
     let world = World::new("xa_ends_itself").await;
-    let manager = world.xa().await;
+    let manager = world.preparing().await;
     // The server refuses these statements in an XA transaction.
     for statement in ["commit", "create table other (a int)"] {
         let reason = no(&manager, 1, Script::new(&[SELL, statement]).bytes()).await;
@@ -131,7 +95,7 @@ async fn an_operation_cannot_end_its_transaction_itself() {
 async fn an_operation_cannot_leak_its_transaction() {
     let world = World::new("xa_keeps_it").await;
     let (sender, kept) = mpsc::channel();
-    let manager = connect_xa(world.options()).await;
+    let manager = open_preparing(world.options()).await;
     let manager = manager.operation_bytes(move |mut sql: Sql, _| {
         let sender = sender.clone();
         async move {
@@ -151,7 +115,7 @@ async fn an_operation_cannot_leak_its_transaction() {
 #[tokio::test]
 async fn a_read_only_branch_is_not_prepared_and_later_operations_extend_a_branch() {
     let world = World::new("xa_reads").await;
-    let manager = world.xa().await;
+    let manager = world.preparing().await;
     let mut read = Script::new(&["select * from stock"]);
     read.only_reads = true;
     assert_eq!(vote(&manager, 1, read.bytes()).await, Preparation::ReadOnly);
@@ -175,17 +139,13 @@ async fn a_read_only_branch_is_not_prepared_and_later_operations_extend_a_branch
 async fn a_branch_rolled_back_by_hand_is_reported_as_lost() {
     let mut server = start_server(&[]);
     let world = World::at(&server.url(""), "xa_by_hand").await;
-    let redo = yes(&world.xa().await, 1, take_lamp()).await;
+    let redo = yes(&world.preparing().await, 1, take_lamp()).await;
     // The restart detaches the branch from its connection. During a detach a rollback succeeds without
     // effect.
     server.restart().unwrap();
-    let manager = world.xa().await;
-    let listed: Vec<(i64, usize, usize, String)> = world.rows("xa recover").await;
-    let by_hand = listed
-        .iter()
-        .find(|(.., id)| id.ends_with("test/xa_by_hand/xa_by_hand"));
+    let manager = world.preparing().await;
     world
-        .run(&format!("xa rollback {}", xa_id(by_hand.unwrap())))
+        .run(&format!("xa rollback {}", world.xa_ids().await[0]))
         .await;
     let error = manager.commit(transaction(1), redo).await.unwrap_err();
     assert!(matches!(error, ResourceError::Failed { .. }));
@@ -195,7 +155,7 @@ async fn a_branch_rolled_back_by_hand_is_reported_as_lost() {
 #[tokio::test]
 async fn only_the_participants_own_branches_are_listed() {
     let (one, other) = (World::new("own_a").await, World::new("own_b").await);
-    let (a, b) = (one.xa().await, other.xa().await);
+    let (a, b) = (one.preparing().await, other.preparing().await);
     yes(&a, 1, take_lamp()).await;
     yes(&b, 2, take_lamp()).await;
     let by_hand =
@@ -205,26 +165,9 @@ async fn only_the_participants_own_branches_are_listed() {
     let copy = World::new("own_copy").await;
     let mut options = copy.options();
     options.participant = "own_a".parse().unwrap();
-    yes(&copy.xa_with(options).await, 3, take_lamp()).await;
+    yes(&copy.preparing_with(options).await, 3, take_lamp()).await;
     assert_eq!(a.prepared().await.unwrap(), [transaction(1)]);
     assert_eq!(b.prepared().await.unwrap(), [transaction(2)]);
-}
-
-#[tokio::test]
-async fn xa_and_reservations_refuse_to_start_with_promises_of_the_other_kind() {
-    let world = World::new("both_ways").await;
-    let redo = yes(&world.reserving().await, 1, take_lamp()).await;
-    let error = open_xa(world.options()).await.prepared().await.unwrap_err();
-    assert!(error.to_string().contains("MariaDb::reservation"), "{error}");
-    commit(&world.reserving().await, 1, redo).await;
-    yes(&world.xa().await, 2, take_lamp()).await;
-    let server = connect_with_retry(|| MariaDb::connect_with(world.options())).await;
-    let error = server
-        .reservation(crate::support::Scripts)
-        .prepared()
-        .await
-        .unwrap_err();
-    assert!(error.to_string().contains("MariaDb::xa"), "{error}");
 }
 
 #[tokio::test]
@@ -232,7 +175,7 @@ async fn the_wait_for_a_connection_ends_at_the_operations_deadline() {
     let world = World::new("xa_pool_deadline").await;
     let mut options = world.options();
     options.connections = 1;
-    let manager = open_xa(options).await;
+    let manager = connect_preparing(options).await;
     let mut first = Box::pin(manager.prepare(transaction(1), take_lamp()));
     let mut second = Box::pin(manager.prepare(transaction(2), take_lamp()));
     // Both set their deadline, and wait for the takeover from earlier runs before they reach the pool.
@@ -253,8 +196,8 @@ async fn the_wait_for_a_connection_ends_at_the_operations_deadline() {
 #[tokio::test]
 async fn ddl_waits_for_a_promise_whose_connection_is_closed() {
     let world = World::new("xa_migrated").await;
-    let redo = yes(&world.xa().await, 1, Script::new(&[SELL]).bytes()).await;
-    let (restarted, mut administrator) = (world.xa().await, world.connect().await);
+    let redo = yes(&world.preparing().await, 1, Script::new(&[SELL]).bytes()).await;
+    let (restarted, mut administrator) = (world.preparing().await, world.connect().await);
     let no_wait = "set lock_wait_timeout = 0, innodb_lock_wait_timeout = 0";
     administrator.query_drop(no_wait).await.unwrap();
     let rebuild = "alter table sold force, algorithm = copy";
@@ -277,13 +220,13 @@ async fn xa_needs_the_privilege_to_list_branches_and_reservations_do_not() {
     options.url = options.url.replace("root@", "xa_privilege@");
     let reserving = world.reserving_with(options.clone()).await;
     commit(&reserving, 1, yes(&reserving, 1, take_lamp()).await).await;
-    let connect = || connect_with_retry(|| MariaDb::connect_with(options.clone()));
+    let connect = || open(options.clone());
     let refusal = connect().await.xa().await.err();
     assert_eq!(refusal.is_some(), by_flavor(false, true), "{refusal:?}");
     if let Some(error) = refusal {
         world.run(error.to_string().split_once('\n').unwrap().1).await;
     }
-    let xa = world.xa_with(options.clone()).await;
+    let xa = world.preparing_with(options.clone()).await;
     commit(&xa, 2, yes(&xa, 2, take_lamp()).await).await;
     assert_eq!(world.lamps().await, (18, 1));
 }
@@ -293,14 +236,14 @@ async fn xa_needs_the_privilege_to_list_branches_and_reservations_do_not() {
 #[tokio::test]
 async fn a_start_spares_the_participant_of_a_database_whose_name_differs_in_case() {
     let (lower, upper) = (World::new("folded").await, World::new("FOLDED").await);
-    let running = lower.xa().await;
+    let running = lower.preparing().await;
     let Ok(Preparation::Yes { redo }) = running.prepare(transaction(1), take_lamp()).await else {
         panic!("expected a Yes")
     };
     let mut options = lower.options();
     options.url.clone_from(&upper.url);
     let (_started, voted) = (
-        lower.xa_with(options).await,
+        lower.preparing_with(options).await,
         running.vote(transaction(1), redo).await,
     );
     assert!(matches!(voted, Ok(Preparation::Yes { .. })), "{voted:?}");

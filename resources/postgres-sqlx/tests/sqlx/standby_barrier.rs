@@ -3,9 +3,8 @@
 use unanimo_harness::{PostgresServer, fresh_folder};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
-use crate::reservations::take_lamp;
 use crate::suite::holds::{HOUR, id, try_hold};
-use crate::support::{World, take_seat, transaction, yes};
+use crate::support::{World, take_lamp, take_seat, transaction, yes};
 
 async fn start() -> ([PostgresServer; 2], World) {
     let settings = [
@@ -24,12 +23,11 @@ async fn start() -> ([PostgresServer; 2], World) {
 #[tokio::test]
 async fn a_synchronous_standby_confirms_promises_decisions_and_holds() {
     let (_servers, world) = start().await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     postgres.commit(transaction(1), redo).await.unwrap();
     assert_eq!(world.taken().await, [1]);
 
-    world.add_stock().await;
     let manager = world.reserving().await;
     let redo = yes(&manager, 2, take_lamp()).await;
     manager.commit(transaction(2), redo).await.unwrap();
@@ -49,7 +47,7 @@ async fn a_barrier_in_another_run_of_the_server_confirms_no_promise() {
     world.client.batch_execute(start_time).await.unwrap();
     let mut options = world.options();
     options.url = options.url.replace("barrier", "barrier%2Cpg_catalog");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
     let error = postgres.vote(transaction(1), Bytes::new()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");

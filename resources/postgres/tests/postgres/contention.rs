@@ -1,18 +1,19 @@
-//! Locks across services, beyond the scenarios that all databases share.
+//! Locks, beyond the scenarios that all databases share.
 
 use std::cell::Cell;
 
 use futures::future::join_all;
 use tokio::time::timeout;
 use unanimo_client::{AbortReason, Cause, Decision, Outcome};
+use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{PostgresOptions, Vote};
 
 use crate::cluster::Shop;
-use crate::dialect::{connect_preparing, connect_reserving, plan};
+use crate::dialect::{LONG_SLEEP, sessions_running};
 use crate::driver::Postgres;
 use crate::per_database::contention::{count, counters, deadlock, serve_two};
 use crate::suite::cluster::submit_bytes;
-use crate::support::{TIMEOUT, World};
+use crate::support::{TIMEOUT, World, connect_preparing, connect_reserving, patient_options, plan, transaction, yes};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deadlock_is_found_although_holder_and_waiter_are_in_different_processes() {
@@ -25,7 +26,7 @@ async fn a_deadlock_is_found_although_holder_and_waiter_are_in_different_process
         "replicas-south",
     ]) {
         let options = shop.without_folder(name, port);
-        let manager = connect_preparing(&world.url, &options).await;
+        let manager = connect_preparing(patient_options(&world.url, &options)).await;
         processes.push(shop.serve(options, manager).await);
     }
     let [north, other_north, south, other_south] = &processes[..] else {
@@ -41,7 +42,7 @@ async fn a_deadlock_between_open_reservations_has_one_victim() {
     let (world, shop) = (counters("reserved").await, Shop::start().await);
     let serve = async |name, port| {
         let options = shop.without_folder(name, port);
-        let manager = connect_reserving(&world.url, &options).await;
+        let manager = connect_reserving(patient_options(&world.url, &options)).await;
         shop.serve(options, manager).await
     };
     let (north, south) = (
@@ -138,4 +139,25 @@ async fn sums_under_shared_locks_always_find_the_total_during_transfers() {
     };
     join_all((0..6).map(work)).await;
     assert!(transfers.get() > wanted / 10, "{transfers:?}");
+}
+
+#[tokio::test]
+async fn a_timed_out_confirm_releases_its_locks() {
+    let world = World::new("slow_confirm").await;
+    let manager = world.reserving().await;
+    let sleep = world.tag(LONG_SLEEP);
+    let confirm = ["update stock set free = 0", &sleep];
+    let redo = yes(&manager, 1, plan([&[], &confirm, &[]])).await;
+    let expire = async {
+        world
+            .wait_until(&format!("select count(*) = 1 from {}", sessions_running(&sleep)))
+            .await;
+        tokio::time::pause();
+        tokio::time::advance(TIMEOUT).await;
+        tokio::time::resume();
+    };
+    let (committed, ()) = tokio::join!(manager.commit(transaction(1), redo), expire);
+    let error = committed.unwrap_err().to_string();
+    assert!(error.contains("confirm took longer"), "{error}");
+    world.run("select * from stock for update nowait").await;
 }

@@ -5,7 +5,7 @@ use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::Vote;
 
 use crate::suite::holds::{HOUR, id};
-use crate::support::{Plan, Script, World, commit, no, take_seat, transaction, yes};
+use crate::support::{Script, World, commit, no, take_seat, transaction, yes};
 
 /// Creates a table with a deferred trigger that runs `body` for each new row.
 async fn create_with_trigger(world: &World, table: &str, body: &str) {
@@ -14,7 +14,7 @@ async fn create_with_trigger(world: &World, table: &str, body: &str) {
          create function on_{table}() returns trigger language plpgsql as $$ begin {body}; return null; end $$;
          create constraint trigger late after insert on {table} initially deferred for each row execute function on_{table}()"
     );
-    world.client.batch_execute(&schema).await.unwrap();
+    world.run(&schema).await;
 }
 
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn the_error_of_a_trigger_is_not_taken_for_an_earlier_promise() {
     let world = World::new("duplicate_in_trigger").await;
     let raise = "raise duplicate_object using message = 'booking exists'";
     create_with_trigger(&world, "bookings", raise).await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     // The first promise of a connection fires the triggers in a separate round trip.
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
@@ -45,7 +45,7 @@ async fn a_trigger_has_to_defer_the_checks_of_its_own_statements() {
         &format!("set constraints all deferred; {post}"),
     )
     .await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let insert = |table| Script::new(&[&format!("insert into {table} values (1)")]).bytes();
     let reason = no(&postgres, 1, insert("plain")).await;
     assert!(reason.contains("unbalanced"), "{reason}");
@@ -59,10 +59,8 @@ async fn each_hold_of_an_order_is_confirmed_as_if_it_were_alone() {
     let audit = "insert into audit values (current_setting('app.tenant'))";
     create_with_trigger(&world, "sales", audit).await;
     world
-        .client
-        .batch_execute("create table audit (tenant text, unique (tenant) deferrable)")
-        .await
-        .unwrap();
+        .run("create table audit (tenant text, unique (tenant) deferrable)")
+        .await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
     let tenants = ["a", "b"].map(id);
@@ -76,7 +74,7 @@ async fn each_hold_of_an_order_is_confirmed_as_if_it_were_alone() {
             "do $$ begin assert not exists (select from audit where tenant = current_setting('app.tenant')), 'not deferred'; end $$",
             "do $$ begin insert into audit values ('x'), ('x'); assert false, 'not immediate'; exception when unique_violation then end $$",
         ];
-        let plan = Plan::new([&[], &confirm, &[]]).bytes();
+        let plan = Script::of_methods([&[], &confirm, &[]]).bytes();
         assert_eq!(holds.hold(tenant, plan, HOUR).await.unwrap(), Vote::Yes);
     }
     let redo = yes(&manager, 1, Operation::of_holds(&tenants).to_shared()).await;

@@ -7,8 +7,9 @@ use unanimo_participant::{Participant, ParticipantOptions};
 use unanimo_postgres::{Postgres, Sql, Vote};
 
 use crate::cluster::Shop;
+use crate::dialect::server_url;
 use crate::processes::submit_bytes;
-use crate::support::{World, connect, server_url};
+use crate::support::{World, connect};
 
 const LAMP: &str = r#"{"id": 7, "item": "lamp"}"#;
 
@@ -53,7 +54,7 @@ async fn the_documented_service_takes_an_order() {
     let server = format!("{}documented", server.trim_end_matches("postgres"));
     let (world, shop) = (World::at(&server, "documented").await, Shop::start().await);
     let orders = "create table orders (id bigint primary key, item text)";
-    world.client.batch_execute(orders).await.unwrap();
+    world.run(orders).await;
     let options = shop.options("orders", 1);
     let environment = Environment {
         coordinators: options.coordinators,

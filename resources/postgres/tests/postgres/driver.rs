@@ -34,7 +34,7 @@ pub(crate) async fn insert_order(sql: &mut Sql, id: i64, item: &str) -> Result<(
 
 /// Takes an item from the stock. False if it is unknown.
 pub(crate) async fn take_item(sql: &mut Sql, item: &str) -> Result<bool, BoxError> {
-    let take = "update stock set number = number - 1 where item = $1";
+    let take = "update stock set free = free - 1 where item = $1";
     Ok(sql.execute(take, &[&item]).await? > 0)
 }
 

@@ -21,12 +21,12 @@ async fn recovery_lists_no_promise_of_another_schema() {
     let (mut server, production, staging) = start_namesakes().await;
     let worlds = [(1, production), (2, staging)];
     for (number, world) in &worlds {
-        yes(&world.start().await, *number, take_seat(1)).await;
+        yes(&world.preparing().await, *number, take_seat(1)).await;
     }
     let assert_own_only = async || {
         for (number, world) in &worlds {
             assert_eq!(
-                world.start().await.prepared().await.unwrap(),
+                world.preparing().await.prepared().await.unwrap(),
                 [transaction(*number)]
             );
         }
@@ -45,7 +45,7 @@ async fn recovery_lists_no_promise_of_another_schema() {
 #[tokio::test]
 async fn recovery_lists_no_promise_of_another_schema_that_waits_for_a_standby() {
     let (_server, production, staging) = start_namesakes().await;
-    let (recovering, voting) = (staging.start().await, production.start().await);
+    let (recovering, voting) = (staging.preparing().await, production.preparing().await);
     let standby = AbsentStandby::require(&production.url).await;
     let listing = async {
         staging
@@ -83,6 +83,6 @@ async fn a_start_does_not_wait_for_a_process_that_has_reconnected() {
         drop(blocker);
         reconnected
     };
-    let (_, reconnected) = tokio::join!(world.start(), reconnect);
+    let (_, reconnected) = tokio::join!(world.preparing(), reconnect);
     reconnected.batch_execute("select 1").await.unwrap();
 }

@@ -11,12 +11,13 @@ use unanimo_participant::shared_journal::{Lookup, SharedJournal};
 use unanimo_participant::{Bytes, ResourceManager, StopReason};
 
 use crate::cluster::Shop;
-use crate::journal::{seat, start_registered, stop_reason};
+use crate::journal::{seat, start_registered};
+use crate::per_database::Kind;
+use crate::per_database::journal::stop_reason;
 use crate::processes::{Process, submit, wait_for_lock};
-use crate::reservations::take_lamp;
 use crate::reserving_processes::start_process;
 use crate::suite::holds::{HOUR, id};
-use crate::support::{Script, TIMEOUT, World, commit, connect, take_seat, transaction, yes};
+use crate::support::{Script, TIMEOUT, World, commit, connect, take_lamp, take_seat, transaction, yes};
 
 struct Servers {
     primary: PostgresServer,
@@ -79,7 +80,7 @@ impl Servers {
             "alter system set default_transaction_read_only = on",
             "select pg_reload_conf()",
         ] {
-            self.world.client.batch_execute(statement).await.unwrap();
+            self.world.run(statement).await;
         }
         self.world
             .wait_until("select current_setting('transaction_read_only') = 'on'")
@@ -140,7 +141,7 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     servers.wait_for_commits().await;
 
     let lock = "select pg_advisory_lock(85)";
-    elsewhere.client.batch_execute(lock).await.unwrap();
+    elsewhere.run(lock).await;
     let slow = Script::new(&["insert into seats values (1, 'a')", &wait_for_lock(85)]);
     let (one, two) = (seat(5), seat(6));
     let branches = [("sharing", &one), ("with_folder", &two), ("not_promoted", &slow)];
@@ -151,7 +152,7 @@ async fn a_promoted_standby_keeps_replicated_promises() {
     servers.wait_for_standby().await;
     let (_servers, world) = servers.fail_over().await;
     let unlock = "select pg_advisory_unlock(85)";
-    elsewhere.client.batch_execute(unlock).await.unwrap();
+    elsewhere.run(unlock).await;
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     world.wait_until("select count(*) = 6 from seats").await;
     take_seats(&shop, &both, 7..11).await;
@@ -177,13 +178,13 @@ async fn an_unacknowledged_commit_is_repeated_on_a_promoted_standby() {
     let sharing = Process::start(&servers.world.url, options).await;
     let other = Process::start(&elsewhere.url, shop.without_folder("not_uncommitted", 2)).await;
     let lock = "select pg_advisory_lock(87)";
-    elsewhere.client.batch_execute(lock).await.unwrap();
+    elsewhere.run(lock).await;
     let slow = Script::new(&[&wait_for_lock(87)]);
     let submitted = submit(&shop, &[("uncommitted", &seat(1)), ("not_uncommitted", &slow)]);
     wait_for_promise(&sharing).await;
     servers.stop_replication().await;
     let unlock = "select pg_advisory_unlock(87)";
-    elsewhere.client.batch_execute(unlock).await.unwrap();
+    elsewhere.run(unlock).await;
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     servers.world.wait_until("select count(*) = 1 from seats").await;
     let (_servers, world) = servers.fail_over().await;
@@ -215,14 +216,16 @@ async fn a_stale_promoted_standby_is_refused() {
     servers.wait_for_commits().await;
     alone.wait_until(|statistics| statistics.in_flight == 0).await;
     let lock = "select pg_advisory_lock(86)";
-    elsewhere.client.batch_execute(lock).await.unwrap();
+    elsewhere.run(lock).await;
     let slow = Script::new(&[&wait_for_lock(86)]);
     let undecided = submit(&shop, &[("with_folder", &seat(9)), ("not_behind", &slow)]);
     wait_for_promise(&alone).await;
     let (_servers, world) = servers.fail_over().await;
     let reason = stop_reason(&sharing).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    let next = Process::start_unregistered(&url, shop.without_folder("sharing", 4)).await;
+    let next = Kind::Prepared
+        .start_unregistered(&url, shop.without_folder("sharing", 4))
+        .await;
     let reason = stop_reason(&next).await;
     assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
 
@@ -259,7 +262,7 @@ async fn a_process_with_a_folder_refuses_an_old_dump() {
     let disconnect = "select pg_terminate_backend(pid, 60000) from pg_stat_activity \
                       where starts_with(application_name, 'unanimo/') and application_name like '%/folder_dump/%'";
     for statement in [restore, disconnect] {
-        world.client.batch_execute(statement).await.unwrap();
+        world.run(statement).await;
     }
     let refused = submit(&shop, &[("folder_dump", &seat(4))]);
     let reason = stop_reason(&process).await;
@@ -271,14 +274,14 @@ async fn a_process_with_a_folder_refuses_an_old_dump() {
 
 #[tokio::test]
 async fn a_hold_is_refused_on_an_old_dump() {
-    let world = World::with_stock("hold_dump").await;
+    let world = World::new("hold_dump").await;
     let manager = world.reserving().await;
     let holds = manager.holds().await.unwrap();
     let redo = yes(&manager, 1, take_lamp()).await;
     commit(&manager, 1, redo).await;
     let restore = "create table dump (like unanimo_reservations including all); drop table unanimo_reservations; \
                    alter table dump rename to unanimo_reservations";
-    world.client.batch_execute(restore).await.unwrap();
+    world.run(restore).await;
     // The first hold opens a new connection.
     let error = holds.hold(&id("cart"), take_lamp(), HOUR).await.unwrap_err();
     assert!(error.to_string().contains("lacks 1 commits"), "{error}");
@@ -288,15 +291,11 @@ async fn a_hold_is_refused_on_an_old_dump() {
 #[tokio::test]
 async fn the_first_operation_detects_a_lost_commit_of_a_restored_promise() {
     let world = World::new("restored_commit").await;
-    let redo = yes(&world.start().await, 1, take_seat(1)).await;
-    let postgres = world.start().await;
+    let redo = yes(&world.preparing().await, 1, take_seat(1)).await;
+    let postgres = world.preparing().await;
     postgres.restore(transaction(1), redo.clone()).await.unwrap();
     commit(&postgres, 1, redo).await;
-    world
-        .client
-        .batch_execute("truncate unanimo_marks")
-        .await
-        .unwrap();
+    world.run("truncate unanimo_marks").await;
     let error = postgres.prepare(transaction(2), take_seat(2)).await.unwrap_err();
     assert!(error.to_string().contains("a backup was restored"), "{error}");
 }
@@ -304,14 +303,10 @@ async fn the_first_operation_detects_a_lost_commit_of_a_restored_promise() {
 #[tokio::test]
 async fn forget_detects_a_lost_commit() {
     let world = World::new("forgotten_commit").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
-    world
-        .client
-        .batch_execute("truncate unanimo_marks")
-        .await
-        .unwrap();
+    world.run("truncate unanimo_marks").await;
     let error = postgres.forget(&[transaction(1)]).await.unwrap_err();
     assert!(error.to_string().contains("lacks 1 commits"), "{error}");
 }
@@ -333,7 +328,7 @@ async fn forget_keeps_a_promise_whose_commit_the_server_lacks() {
     let preparing = World::new("forget_prepared").await;
     let (manager, journal) = start_registered(&preparing.options(), "127.0.0.1:1").await;
     check(manager, journal, take_seat(1)).await;
-    let reserving = World::with_stock("forget_reserved").await;
+    let reserving = World::new("forget_reserved").await;
     let (manager, journal) = start_process(reserving.options(), "127.0.0.1:1").await;
     check(manager, journal, take_lamp()).await;
 }
@@ -343,7 +338,7 @@ async fn forget_keeps_a_promise_whose_commit_the_server_lacks() {
 async fn an_abort_fails_on_a_standby_until_it_is_promoted() {
     let mut servers = Servers::start("early").await;
     servers.world.url = servers.world.url.replace("read-write", "any");
-    let postgres = servers.world.start().await;
+    let postgres = servers.world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     servers.wait_for_standby().await;
     servers.primary.kill().unwrap();
@@ -370,12 +365,12 @@ async fn an_abort_fails_on_a_standby_until_it_is_promoted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_follows_a_switchover() {
     let servers = Servers::start("switched").await;
-    let postgres = servers.world.start().await;
+    let postgres = servers.world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
     let new_primary = servers.switch_over().await;
     // Makes a promise on the new primary, which the old primary lacks.
-    let redo = yes(&servers.world.start().await, 2, take_seat(2)).await;
+    let redo = yes(&servers.world.preparing().await, 2, take_seat(2)).await;
     let aborting = async {
         while postgres.restore(transaction(2), redo.clone()).await.is_err() {}
         while postgres.abort(transaction(2), Some(redo.clone())).await.is_err() {}

@@ -1,22 +1,17 @@
 //! Fencing of processes that stop sending heartbeats, but keep their connections. A process is paused while a
 //! test neither polls its calls nor sends its heartbeats.
 
-use std::pin::pin;
-use std::time::Duration;
-
-use tokio::time::{interval, timeout};
+use tokio::time::timeout;
 use unanimo_core::RequestHash;
 use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::{Promise, SharedJournal};
 use unanimo_participant::{Bytes, ResourceError, ResourceManager as _};
 
+use crate::per_database::fencing::{LIVE, PAUSED, fence_during_confirm, with_heartbeats};
+use crate::per_database::reserving_processes::ReservingProcess;
 use crate::pooler::Pooler;
-use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
-use crate::support::{Plan, Script, TIMEOUT, World, commit, transaction};
-
-const PAUSED: &str = "127.0.0.1:1";
-const LIVE: &str = "127.0.0.1:2";
+use crate::support::{Script, TIMEOUT, World, plan, take_lamp, transaction};
 
 /// Backdates the paused process's heartbeat, so that the process counts as dead without a wait of five
 /// seconds.
@@ -34,88 +29,35 @@ async fn promise(journal: &dyn SharedJournal, number: u64) {
     assert!(matches!(promised.await.unwrap(), Promise::Yes(_)));
 }
 
-/// Sends the heartbeats of these processes until `work` ends.
-async fn with_heartbeats(journals: &[&dyn SharedJournal], work: impl Future<Output = ()>) {
-    let heartbeats = async {
-        let mut ticks = interval(Duration::from_millis(100));
-        loop {
-            ticks.tick().await;
-            for journal in journals {
-                journal.heartbeat(LIVE).await.unwrap();
-            }
-        }
-    };
-    tokio::select! {
-        done = timeout(TIMEOUT, work) => done.expect("the paused process still has its locks"),
-        () = heartbeats => {}
-    }
-}
-
-async fn fence_during_confirm(world: &World) {
-    world.add_stock().await;
-    let (paused, journal) = start_process(world.options(), PAUSED).await;
-    let (live, live_journal) = start_process(world.options(), LIVE).await;
-    let (_bystander, bystander_journal) = start_process(world.options(), LIVE).await;
-    // Without the idle timeout only fencing can release the locks.
-    let confirm = [
-        "set local idle_in_transaction_session_timeout = 0",
-        "insert into sold values ('lamp')",
-    ];
-    reserve(&paused, 1, Plan::new([&[], &confirm, &[]]).bytes()).await;
-    promise(&*journal, 1).await;
-    reserve(&live, 2, take_lamp()).await;
-
-    world
-        .client
-        .batch_execute("begin; lock table sold")
-        .await
-        .unwrap();
-    let mut confirming = pin!(paused.commit(transaction(1), Bytes::new()));
-    tokio::select! {
-        confirmed = &mut confirming => panic!("{confirmed:?}"),
-        () = world.wait_until("select exists (select from pg_locks where relation = 'sold'::regclass and not granted)") => {}
-    }
-    world.client.batch_execute("commit").await.unwrap();
-    with_heartbeats(
-        &[&*live_journal, &*bystander_journal],
-        commit(&live, 1, Bytes::new()),
-    )
-    .await;
-    // The live process has kept its open SQL transaction.
-    promise(&*live_journal, 2).await;
-
-    let resumed = confirming.await;
-    assert!(
-        matches!(resumed, Err(ResourceError::Unavailable { .. })),
-        "{resumed:?}"
-    );
-    let is_listed = "select exists (select from unanimo_processes where address = '127.0.0.1:1')";
-    // Retries, because fencing does not wait for the end of the heartbeat's session.
-    timeout(TIMEOUT, async {
-        while let Err(error) = journal.heartbeat(PAUSED).await {
-            assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
-        }
-    })
-    .await
-    .unwrap();
-    world.wait_until(is_listed).await;
-    commit(&paused, 1, Bytes::new()).await;
-    assert_eq!(world.lamps().await, (19, 1));
-}
-
 #[tokio::test]
 async fn a_process_that_pauses_during_a_confirm_is_fenced() {
     let direct = World::new("fenced").await;
     let (_pooler, pooled) = Pooler::start("fenced_pooled", "transaction").await;
-    tokio::join!(fence_during_confirm(&direct), fence_during_confirm(&pooled));
+    let fence = async |world: &World| {
+        let live = ReservingProcess::start(world, LIVE).await;
+        let bystander = ReservingProcess::start(world, LIVE).await;
+        fence_during_confirm(world, &[live, bystander], async |journal, _| {
+            // Retries, because fencing does not wait for the end of the heartbeat's session.
+            let heartbeats = async {
+                while let Err(error) = journal.heartbeat(PAUSED).await {
+                    assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
+                }
+            };
+            timeout(TIMEOUT, heartbeats).await.unwrap();
+            let is_listed = "select exists (select from unanimo_processes where address = '127.0.0.1:1')";
+            world.wait_until(is_listed).await;
+        })
+        .await;
+    };
+    tokio::join!(fence(&direct), fence(&pooled));
 }
 
 #[tokio::test]
 async fn a_process_without_timely_heartbeats_fences_no_other() {
-    let world = World::with_stock("not_fenced").await;
+    let world = World::new("not_fenced").await;
     let (late, journal) = start_process(world.options(), PAUSED).await;
     reserve(&late, 1, take_lamp()).await;
-    world.client.batch_execute(AGE_HEARTBEAT).await.unwrap();
+    world.run(AGE_HEARTBEAT).await;
     start_process(world.options(), LIVE).await;
     promise(&*journal, 1).await;
 }
@@ -124,12 +66,11 @@ async fn a_process_without_timely_heartbeats_fences_no_other() {
 async fn fencing_spares_a_commit_that_waits_for_a_standby() {
     let server = PostgresServer::start(&fresh_folder(), &[]).unwrap();
     let world = World::at(&server.url("postgres"), "fenced_standby").await;
-    world.add_stock().await;
     let (paused, journal) = start_process(world.options(), PAUSED).await;
     let (_live, live_journal) = start_process(world.options(), LIVE).await;
     reserve(&paused, 1, take_lamp()).await;
-    reserve(&paused, 2, Plan::new([&["lock table seats"], &[], &[]]).bytes()).await;
-    world.client.batch_execute(AGE_HEARTBEAT).await.unwrap();
+    reserve(&paused, 2, plan([&["lock table seats"], &[], &[]])).await;
+    world.run(AGE_HEARTBEAT).await;
     let standby = AbsentStandby::require(&world.url).await;
     let fencing = async {
         world
@@ -146,14 +87,14 @@ async fn fencing_spares_a_commit_that_waits_for_a_standby() {
 
 #[tokio::test]
 async fn a_process_whose_heartbeat_is_being_written_is_not_fenced() {
-    let world = World::with_stock("blocked_heartbeat").await;
+    let world = World::new("blocked_heartbeat").await;
     let (blocked, journal) = start_process(world.options(), PAUSED).await;
     let (_live, live_journal) = start_process(world.options(), LIVE).await;
     reserve(&blocked, 1, take_lamp()).await;
     let add_dead =
         "insert into unanimo_processes values ('test/blocked_heartbeat', '00000001', 'dead:1', 'epoch')";
     for statements in [add_dead, AGE_HEARTBEAT, "begin", AGE_HEARTBEAT] {
-        world.client.batch_execute(statements).await.unwrap();
+        world.run(statements).await;
     }
     with_heartbeats(&[&*live_journal], world.wait_until(IS_EVICTED)).await;
     promise(&*journal, 1).await;
@@ -161,10 +102,10 @@ async fn a_process_whose_heartbeat_is_being_written_is_not_fenced() {
 
 #[tokio::test]
 async fn a_dead_process_is_evicted_after_the_clock_has_stepped_back() {
-    let world = World::with_stock("future_heartbeat").await;
+    let world = World::new("future_heartbeat").await;
     let (_live, journal) = start_process(world.options(), LIVE).await;
     let add_dead = "insert into unanimo_processes values ('test/future_heartbeat', '00000001', 'dead:1', now() + interval '3 hours')";
-    world.client.batch_execute(add_dead).await.unwrap();
+    world.run(add_dead).await;
     with_heartbeats(&[&*journal], world.wait_until(IS_EVICTED)).await;
 }
 
@@ -173,7 +114,11 @@ async fn a_dead_process_is_evicted_after_the_clock_has_stepped_back() {
 async fn an_idle_timeout_is_no_final_refusal() {
     let world = World::new("idle_error").await;
     let script = Script::new(&["do $$ begin raise idle_in_transaction_session_timeout; end $$"]);
-    let prepared = world.start().await.prepare(transaction(1), script.bytes()).await;
+    let prepared = world
+        .preparing()
+        .await
+        .prepare(transaction(1), script.bytes())
+        .await;
     assert!(
         matches!(prepared, Err(ResourceError::Unavailable { .. })),
         "{prepared:?}"

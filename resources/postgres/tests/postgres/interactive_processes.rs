@@ -10,12 +10,10 @@ use tonic::Status;
 use tower::{Layer as _, Service as _, ServiceExt as _, service_fn};
 use unanimo_client::{Decision, InteractiveTransaction};
 use unanimo_participant::{Bytes, Enlistment, JoinLayer};
-use unanimo_postgres::{BoxError, Reservation as _, Vote};
 
 use crate::cluster::Shop;
-use crate::driver::Connection;
 use crate::processes::Process;
-use crate::support::{Plan, Plans, TIMEOUT, World, take_seat};
+use crate::support::{Script, TIMEOUT, World, plan, take_seat};
 
 /// Calls a process to take a seat within an interactive transaction. Fails if the process refuses the call.
 async fn call(process: &Process, transaction: &InteractiveTransaction, seat: i32) -> Result<(), Status> {
@@ -63,7 +61,7 @@ async fn keep_alive(world: &World) {
                    create trigger keep_alive before insert or update on unanimo_processes \
                    for each row execute function keep_alive(); \
                    update unanimo_processes set seen = now()";
-    world.client.batch_execute(trigger).await.unwrap();
+    world.run(trigger).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,22 +150,16 @@ async fn work_of_a_dead_process_is_aborted_as_retryable() {
     other.kill();
 }
 
-async fn operate(sql: &mut Connection, plan: Plan) -> Result<Vote, BoxError> {
-    Plans.reserve(sql, &plan).await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_only_branch_is_bound_to_its_process() {
     let (world, shop) = (World::new("looking").await, Shop::start().await);
-    let mut look = Plan::new([&["select * from seats"], &[], &[]]);
+    let mut look = Script::of_methods([&["select * from seats"], &[], &[]]);
     look.only_reads = true;
     let look = look.bytes();
     let start = async |name: &str, port| {
         let options = shop.without_folder(name, port);
         match name {
-            "looking" => {
-                Process::start_with(&world.url, options, |postgres| postgres.operation(operate)).await
-            }
+            "looking" => Process::start(&world.url, options).await,
             _ => Process::start_reserving(&world.url, options).await,
         }
     };
@@ -182,7 +174,7 @@ async fn a_read_only_branch_is_bound_to_its_process() {
             assert_eq!(transaction.commit(TIMEOUT).await.unwrap(), Decision::Commit);
         }
         let take = format!("insert into seats values ({port}, 'a')");
-        let take = Plan::new([&[&take], &[], &[]]).bytes();
+        let take = plan([&[&take], &[], &[]]);
         // A transaction that has only read is also bound to its process.
         let transaction = shop.client().begin(TIMEOUT).await.unwrap();
         call_with(&one, &transaction, look.clone()).await.unwrap();

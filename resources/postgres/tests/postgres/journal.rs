@@ -1,79 +1,25 @@
 //! The journal in the database: its forced writes, and data that differs from what the cluster has seen
 //! (R11).
 
-use std::process::Command;
 use std::sync::Arc;
 
 use unanimo_client::Decision;
 use unanimo_core::RequestHash;
 use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise, SharedJournal};
-use unanimo_participant::{Bytes, Preparation, ResourceManager as _, StopReason};
+use unanimo_participant::{Bytes, Preparation, ResourceManager as _};
 use unanimo_postgres::PostgresOptions;
 
+use crate::admin::POSITION;
 use crate::cluster::Shop;
 use crate::driver::Postgres;
-use crate::processes::{Process, submit, submit_bytes, wait_for_lock, wait_for_prepared};
-use crate::support::{Plan, Plans, Script, TIMEOUT, World, connect, run, take_seat, transaction};
+use crate::per_database::Kind;
+use crate::per_database::journal::{buy_lamps, expect_outdated, stop_reason};
+use crate::processes::{Process, submit_bytes, wait_for_lock};
+use crate::support::{Script, Scripts, World, connect, journal_at, plan, run, take_seat, transaction};
 
 pub(crate) fn seat(number: u32) -> Script {
     Script::new(&[&format!("insert into seats values ({number}, 'a')")])
-}
-
-async fn take_seats(shop: &Shop, name: &str, seats: std::ops::Range<u32>) {
-    for number in seats {
-        let submitted = submit(shop, &[(name, &seat(number))]).await.unwrap();
-        assert_eq!(submitted.unwrap(), Decision::Commit);
-    }
-}
-
-pub(crate) async fn stop_reason(process: &Process) -> StopReason {
-    tokio::time::timeout(TIMEOUT, process.participant.stopped())
-        .await
-        .unwrap()
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stale_database_backup_is_refused() {
-    let settings = [("max_prepared_transactions", "400")];
-    let mut server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
-    let world = World::at(&server.url("postgres"), "copied").await;
-    let shop = Shop::start().await;
-    let process = Process::start(&world.url, shop.without_folder("copied", 1)).await;
-    take_seats(&shop, "copied", 1..4).await;
-    server.kill().unwrap();
-    let (data, copy) = (server.folder().join("data"), server.folder().join("copy"));
-    let copied = Command::new("cp")
-        .arg("-a")
-        .args([&data, &copy])
-        .status()
-        .unwrap();
-    assert!(copied.success());
-
-    // A restart with the same data does not stop the participant.
-    server.restart().unwrap();
-    take_seats(&shop, "copied", 4..7).await;
-    let client = connect(&world.url).await;
-    let position = "select max(position) from unanimo_participants";
-    let before: i64 = client.query_one(position, &[]).await.unwrap().get(0);
-    assert!(before >= 6, "each promise must advance the position: {before}");
-    // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
-    let acknowledged = "select not exists (select from unanimo_promises)";
-    let world = World { client, ..world };
-    world.wait_until(acknowledged).await;
-    // A killed server would leak its shared memory, because the next start finds it only through the data
-    // that is replaced here.
-    server.stop().unwrap();
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&copy, &data).unwrap();
-    server.restart().unwrap();
-    let reason = stop_reason(&process).await;
-    assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    process.kill();
-    let next = Process::start_unregistered(&world.url, shop.without_folder("copied", 2)).await;
-    let reason = stop_reason(&next).await;
-    assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    next.kill();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,92 +27,24 @@ async fn an_old_dump_is_refused_without_a_restart_of_the_server() {
     let world = World::new("dumped").await;
     let shop = Shop::start().await;
     let process = Process::start(&world.url, shop.without_folder("dumped", 1)).await;
-    take_seats(&shop, "dumped", 1..2).await;
+    buy_lamps(&world, &shop, 1).await;
     let dump = "create table dump (like unanimo_participants including all); insert into dump table unanimo_participants";
-    world.client.batch_execute(dump).await.unwrap();
-    take_seats(&shop, "dumped", 2..4).await;
-    // Waits until the last commit is acknowledged, so that the cluster knows the journal's position.
-    world
-        .wait_until("select not exists (select from unanimo_promises)")
-        .await;
+    world.run(dump).await;
+    buy_lamps(&world, &shop, 2).await;
     process.kill();
 
-    let position = "select max(position) from dump";
-    let dumped: i64 = world.client.query_one(position, &[]).await.unwrap().get(0);
+    let dumped = world.number("select max(position) from dump").await;
     let restore = "drop table unanimo_participants; alter table dump rename to unanimo_participants";
-    world.client.batch_execute(restore).await.unwrap();
-    let next = Process::start_unregistered(&world.url, shop.without_folder("dumped", 2)).await;
-    let reason = stop_reason(&next).await;
-    assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
+    world.run(restore).await;
+    expect_outdated(
+        Kind::Prepared
+            .start_unregistered(&world.url, shop.without_folder("dumped", 2))
+            .await,
+    )
+    .await;
     // A refused start must not advance the position, or repeated starts would catch up with the cluster's
     // witness.
-    let position = "select max(position) from unanimo_participants";
-    assert_eq!(
-        world
-            .client
-            .query_one(position, &[])
-            .await
-            .unwrap()
-            .get::<_, i64>(0),
-        dumped
-    );
-    next.kill();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_participant_of_the_same_name_on_another_database_is_refused() {
-    let (one, other) = (
-        World::new("one_database").await,
-        World::new("other_database").await,
-    );
-    let shop = Shop::start().await;
-    let first = Process::start(&one.url, shop.without_folder("twice", 1)).await;
-    take_seats(&shop, "twice", 1..3).await;
-    one.wait_until("select not exists (select from unanimo_promises)")
-        .await;
-    // The other database has no promises.
-    let second = Process::start_unregistered(&other.url, shop.without_folder("twice", 2)).await;
-    let reason = stop_reason(&second).await;
-    assert!(matches!(reason, StopReason::Outdated { .. }), "{reason}");
-    take_seats(&shop, "twice", 3..5).await;
-    one.wait_until("select count(*) = 4 from seats").await;
-    first.kill();
-    second.kill();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_promise_outlives_a_restart_of_the_server() {
-    let settings = [("max_prepared_transactions", "400")];
-    let mut server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
-    let world = World::at(&server.url("postgres"), "restarted").await;
-    // The other participant's server keeps running.
-    let elsewhere = World::new("elsewhere").await;
-    let shop = Shop::start().await;
-    let process = Process::start(&world.url, shop.without_folder("restarted", 1)).await;
-    let other = Process::start(&elsewhere.url, shop.without_folder("elsewhere", 2)).await;
-    elsewhere
-        .client
-        .batch_execute("select pg_advisory_lock(81)")
-        .await
-        .unwrap();
-    let slow = Script::new(&["insert into seats values (1, 'a')", &wait_for_lock(81)]);
-    let submitted = submit(&shop, &[("restarted", &seat(1)), ("elsewhere", &slow)]);
-    wait_for_prepared(&world, "restarted", 1).await;
-    server.kill().unwrap();
-    server.restart().unwrap();
-    elsewhere
-        .client
-        .batch_execute("select pg_advisory_unlock(81)")
-        .await
-        .unwrap();
-    // The Yes is from a generation before the server's restart, so the leader requests the vote again.
-    assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
-    let client = connect(&world.url).await;
-    let world = World { client, ..world };
-    world.wait_until("select count(*) = 1 from seats").await;
-    take_seats(&shop, "restarted", 2..4).await;
-    process.kill();
-    other.kill();
+    assert_eq!(world.number(POSITION).await, dumped);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -199,11 +77,7 @@ async fn a_promise_costs_one_forced_write() {
         };
         let process = start(shop.without_folder(name, port)).await;
         // The other participant votes last, so that there are no decisions during the measurement.
-        elsewhere
-            .client
-            .batch_execute("select pg_advisory_lock(82)")
-            .await
-            .unwrap();
+        elsewhere.run("select pg_advisory_lock(82)").await;
         // The server's processes report their counters when they become idle.
         let before = loop {
             let before = forced().await;
@@ -222,7 +96,7 @@ async fn a_promise_costs_one_forced_write() {
                 "forced" => Script::new(&[&insert]).bytes(),
                 // A service may switch off `synchronous_commit`. The promise has to wait for the disk
                 // nevertheless.
-                _ => Plan::new([&["set local synchronous_commit = off", &insert], &[], &[]]).bytes(),
+                _ => plan([&["set local synchronous_commit = off", &insert], &[], &[]]),
             };
             submitted.push(submit_bytes(
                 &shop,
@@ -245,11 +119,7 @@ async fn a_promise_costs_one_forced_write() {
         );
         // The last vote may have been lost with the process, so a new process repeats it.
         let next = start(shop.without_folder(name, port)).await;
-        elsewhere
-            .client
-            .batch_execute("select pg_advisory_unlock(82)")
-            .await
-            .unwrap();
+        elsewhere.run("select pg_advisory_unlock(82)").await;
         for submitted in submitted {
             assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
         }
@@ -267,9 +137,7 @@ pub(crate) async fn start_registered(
     let mut options = options.clone();
     options.shares_journal = true;
     let postgres = Postgres::connect_with(options).await.unwrap().operation(run);
-    let journal = postgres.shared_journal().unwrap();
-    let generation = journal.heartbeat(address).await.unwrap().witness.generation;
-    journal.confirm(generation, None).await.unwrap();
+    let journal = journal_at(&postgres, address).await;
     (postgres, journal)
 }
 
@@ -282,7 +150,7 @@ async fn delay_deletions(world: &World, lock: u32) {
          create trigger wait before delete on unanimo_promises for each statement execute function wait(); \
          select pg_advisory_lock({lock})"
     );
-    world.client.batch_execute(&delay).await.unwrap();
+    world.run(&delay).await;
 }
 
 /// Promises a transaction in this process once the other process releases the branch lock. Checks that
@@ -301,7 +169,7 @@ async fn assert_later_promise_keeps_record(
     let promised = journal.promise(tx, hash, "other".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
     let unlock = format!("select pg_advisory_unlock({lock})");
-    world.client.batch_execute(&unlock).await.unwrap();
+    world.run(&unlock).await;
     delayed_call.await;
     match journal.find(tx).await.unwrap() {
         Lookup::Promised { record, .. } => assert_eq!(record, "other"),
@@ -322,18 +190,14 @@ async fn a_repeated_prepare_is_refused_if_the_watermark_passes_it_mid_promise() 
                  $$ begin perform pg_advisory_xact_lock_shared(88); return new; end $$; \
                  create trigger wait before insert on unanimo_marks for each row execute function wait(); \
                  select pg_advisory_lock(88)";
-    world.client.batch_execute(delay).await.unwrap();
+    world.run(delay).await;
     postgres.prepare(tx, take_seat(2)).await.unwrap();
     let closing = async {
         world
             .wait_until("select exists (select from unanimo_promises)")
             .await;
         journal.close_below(transaction(2)).await.unwrap();
-        world
-            .client
-            .batch_execute("select pg_advisory_unlock(88)")
-            .await
-            .unwrap();
+        world.run("select pg_advisory_unlock(88)").await;
     };
     let (repeated, ()) = tokio::join!(journal.promise(tx, hash, "second".into()), closing);
     assert_eq!(repeated.unwrap(), Promise::Elsewhere);
@@ -411,11 +275,7 @@ async fn unregistered_data_gives_no_final_refusal() {
     let refuse = |number| postgres.prepare(transaction(number), Script::new(&["select 1 / 0"]).bytes());
     assert!(matches!(refuse(1).await, Ok(Preparation::NoWith(_))));
     // Gives the table a new file, as the restore of a dump does.
-    world
-        .client
-        .batch_execute("vacuum full unanimo_participants")
-        .await
-        .unwrap();
+    world.run("vacuum full unanimo_participants").await;
     let error = refuse(2).await.unwrap_err();
     assert!(error.to_string().contains("another process"), "{error}");
 }
@@ -447,17 +307,6 @@ async fn a_failed_statement_leaves_the_promise_of_another_process_alone() {
     }
 }
 
-/// Rolls back the participant's only prepared transaction.
-async fn roll_back_by_hand(world: &World) {
-    let prepared = format!(
-        "select gid from pg_prepared_xacts where starts_with(gid, 'unanimo/test/{}/')",
-        world.name
-    );
-    let prepared: String = world.client.query_one(&prepared, &[]).await.unwrap().get(0);
-    let roll_back = format!("rollback prepared '{prepared}'");
-    world.client.batch_execute(&roll_back).await.unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manually_rolled_back_promise_stays_lost_after_a_refused_retry() {
     let world = World::new("refused_again").await;
@@ -467,7 +316,7 @@ async fn a_manually_rolled_back_promise_stays_lost_after_a_refused_retry() {
     one.prepare(tx, take_seat(1)).await.unwrap();
     let promised = records.promise(tx, hash, "record".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
-    roll_back_by_hand(&world).await;
+    world.roll_back_by_hand().await;
     // The server refuses to prepare a transaction with a temporary table, after the record was written again.
     let temporary = Script::new(&["create temporary table seen (seat int)"]);
     other.prepare(tx, temporary.bytes()).await.unwrap();
@@ -490,7 +339,7 @@ async fn every_process_sees_a_manual_commit() {
     one.prepare(tx, take_seat(1)).await.unwrap();
     let promised = records.promise(tx, request, "one".into()).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
-    roll_back_by_hand(&world).await;
+    world.roll_back_by_hand().await;
     let found = other_records.find(tx).await.unwrap();
     assert!(matches!(found, Lookup::Unprepared { .. }), "{found:?}");
     assert!(other.commit(tx, Bytes::new()).await.is_err());
@@ -600,7 +449,7 @@ async fn the_journal_emits_no_logical_wal_messages() {
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "followed").await;
     let follow = "select pg_create_logical_replication_slot('reader', 'test_decoding')";
-    world.client.batch_execute(follow).await.unwrap();
+    world.run(follow).await;
     let (postgres, journal) = start_registered(&world.options(), "127.0.0.1:1").await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
     let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
@@ -623,7 +472,7 @@ async fn journals_of_both_kinds(world: &World) -> [Arc<dyn SharedJournal>; 2] {
     let reserving = Postgres::connect_with(options).await.unwrap();
     [
         preparing.operation(run).shared_journal().unwrap(),
-        reserving.reservation(Plans).shared_journal().unwrap(),
+        reserving.reservation(Scripts).shared_journal().unwrap(),
     ]
 }
 
@@ -667,7 +516,7 @@ async fn a_suspended_process_checks_its_kind_in_a_restored_database() {
     suspended.heartbeat("127.0.0.1:2").await.unwrap();
     // Like a restore, this gives the table a new file.
     let restore = "truncate unanimo_participants";
-    world.client.batch_execute(restore).await.unwrap();
+    world.run(restore).await;
     reserving.heartbeat("127.0.0.1:1").await.unwrap();
     assert_kind_is_refused(&*suspended).await;
 }
@@ -677,15 +526,15 @@ async fn a_process_survives_a_table_rewrite_unless_the_stored_promise_kind_chang
     let world = World::new("rewritten").await;
     let shop = Shop::start().await;
     let process = Process::start(&world.url, shop.without_folder("rewritten", 1)).await;
-    take_seats(&shop, "rewritten", 1..2).await;
+    buy_lamps(&world, &shop, 1).await;
     let rewrite = "cluster unanimo_participants using unanimo_participants_pkey";
-    world.client.batch_execute(rewrite).await.unwrap();
-    take_seats(&shop, "rewritten", 2..3).await;
-    world.wait_until("select count(*) = 2 from seats").await;
+    world.run(rewrite).await;
+    buy_lamps(&world, &shop, 1).await;
+    assert_eq!(world.lamps().await, (18, 2));
 
     let other = "update unanimo_participants set cluster_identity = 'Postgres::reservation' where participant like '%/kind'";
     for statement in [other, rewrite] {
-        world.client.batch_execute(statement).await.unwrap();
+        world.run(statement).await;
     }
     let reason = stop_reason(&process).await;
     assert!(reason.to_string().contains("new participant name"), "{reason}");
@@ -708,7 +557,7 @@ async fn reload_synchronous_commit(world: &World, value: &str) {
         &format!("alter system set synchronous_commit = {value}"),
         "select pg_reload_conf()",
     ] {
-        world.client.batch_execute(statement).await.unwrap();
+        world.run(statement).await;
     }
     world
         .wait_until(&format!(
@@ -728,7 +577,7 @@ async fn settings_of_commits(before: &str, after: &str) -> Vec<String> {
                     'begin insert into settings values (current_setting(''synchronous_commit'')); return new; end';
                 create trigger note before insert on unanimo_participants for each row execute function note();
                 create trigger note before insert on unanimo_marks for each row execute function note()";
-    world.client.batch_execute(note).await.unwrap();
+    world.run(note).await;
     reload_synchronous_commit(&world, after).await;
     journal.sync().await.unwrap();
     journal.settle(transaction(1), RequestHash::NONE).await.unwrap();
@@ -737,19 +586,4 @@ async fn settings_of_commits(before: &str, after: &str) -> Vec<String> {
         .query_one("select array_agg(setting) from settings", &[])
         .await;
     settings.unwrap().get(0)
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_address_is_listed_for_each_of_its_processes() {
-    let (world, address) = (World::new("one_address").await, "127.0.0.1:1");
-    let (_first, first) = start_registered(&world.options(), address).await;
-    let (_second, second) = start_registered(&world.options(), address).await;
-    // Repeated, because a stall may expire the first heartbeat.
-    for _ in 0..10 {
-        first.heartbeat(address).await.unwrap();
-        if second.heartbeat(address).await.unwrap().addresses == [address; 2] {
-            return;
-        }
-    }
-    panic!("the duplicate is not listed");
 }

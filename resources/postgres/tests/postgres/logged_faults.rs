@@ -6,54 +6,18 @@ use unanimo_core::Cause;
 use unanimo_harness::{Log, PostgresServer, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
-use crate::support::{Plan, Script, TIMEOUT, World, no, take_seat, transaction};
-
-#[tokio::test]
-async fn faulty_sql_is_logged_but_a_routine_refusal_is_not() {
-    let log = Log::of_process();
-    let world = World::new("logged_faults").await;
-    let manager = world.start().await;
-    let (begun, mut number) = (Instant::now(), 0);
-    // Other tests share the rate limit.
-    while log.count(&["statement failed", "dropped_column"]) < 2 {
-        assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
-        for statement in [
-            "do 'begin raise ''routine refusal''; end'",
-            "select dropped_column",
-        ] {
-            number += 1;
-            no(&manager, number, Script::new(&[statement]).bytes()).await;
-        }
-    }
-    assert_eq!(log.count(&["routine refusal"]), 0);
-}
-
-#[tokio::test]
-async fn a_fault_in_the_librarys_own_statement_is_logged() {
-    let log = Log::of_process();
-    let world = World::new("logged_own_faults").await;
-    let manager = world.reserving().await;
-    let fill = "create function fill() returns trigger language plpgsql as 'begin raise disk_full using message = ''no room''; end';
-                create trigger fill before insert on unanimo_reservations execute function fill()";
-    world.client.batch_execute(fill).await.unwrap();
-    let (begun, mut number) = (Instant::now(), 0);
-    while log.count(&["statement failed", "no room"]) == 0 {
-        assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
-        number += 1;
-        no(&manager, number, Plan::new([&[]; 3]).bytes()).await;
-    }
-}
+use crate::support::{Script, TIMEOUT, World, no, take_seat, transaction};
 
 #[tokio::test]
 async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() {
     let log = Log::of_process();
     let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
     let mut world = World::at(&server.url("postgres"), "without_slots").await;
-    let manager = world.start().await;
+    let manager = world.preparing().await;
     server.set(&[("max_prepared_transactions", "0")]);
     server.restart().unwrap();
     // The login lets the pools notice their closed connections.
-    world.client = crate::support::connect(&world.url).await;
+    world.reconnect().await;
     let (begun, mut number) = (Instant::now(), 0);
     while number == 0 || log.count(&["statement failed", "prepared transactions are disabled"]) == 0 {
         assert!(begun.elapsed() < TIMEOUT, "the fault is not logged");
@@ -71,7 +35,7 @@ async fn a_server_that_returns_without_slots_causes_a_logged_and_retryable_no() 
 async fn a_timeout_between_two_statements_is_logged() {
     let log = Log::of_process();
     let world = World::new("logged_timeout").await;
-    let manager = world.start().await;
+    let manager = world.preparing().await;
     let operation = Script::new(&["set local idle_in_transaction_session_timeout = 1"]).bytes();
     manager.prepare(transaction(1), operation).await.unwrap();
     let (begun, mut polls) = (Instant::now(), tokio::time::interval(Duration::from_millis(10)));

@@ -12,9 +12,8 @@ use unanimo_participant::{Bytes, ResourceManager};
 use unanimo_postgres::PostgresOptions;
 
 use crate::cancelled_waits::try_vote;
-use crate::reservations::take_lamp;
 use crate::reserving_processes::{reserve, start_process};
-use crate::support::{World, commit, take_seat, transaction, yes};
+use crate::support::{World, commit, take_lamp, take_seat, transaction, yes};
 
 /// A proxy that closes the connection instead of forwarding the server's reply to the first commit of a
 /// reservation.
@@ -65,7 +64,7 @@ async fn forward(mut client: TcpStream, mut server: TcpStream, has_lost: Arc<Ato
 
 #[tokio::test]
 async fn a_reservation_is_looked_up_after_a_lost_reply() {
-    let world = World::with_stock("lost_answer").await;
+    let world = World::new("lost_answer").await;
     let manager = world.reserving_with(drop_first_commit_reply(&world).await).await;
     let redo = yes(&manager, 1, take_lamp()).await;
     assert_eq!(world.lamps().await, (19, 0));
@@ -75,7 +74,7 @@ async fn a_reservation_is_looked_up_after_a_lost_reply() {
 
 #[tokio::test]
 async fn a_shared_promise_survives_a_lost_reply() {
-    let world = World::with_stock("lost_shared_answer").await;
+    let world = World::new("lost_shared_answer").await;
     let (manager, journal) = start_process(drop_first_commit_reply(&world).await, "127.0.0.1:1").await;
     reserve(&manager, 1, take_lamp()).await;
     let promise = journal.promise(transaction(1), RequestHash::NONE, Bytes::new());
@@ -120,7 +119,6 @@ async fn a_cancelled_commit_leaves_nothing_after_an_abort() {
     ];
     let server = PostgresServer::start(&fresh_folder(), &settings).unwrap();
     let world = World::at(&server.url("postgres"), "cancelled_commit").await;
-    world.add_stock().await;
-    vote_and_abort(&world, world.start().await, take_seat(1)).await;
+    vote_and_abort(&world, world.preparing().await, take_seat(1)).await;
     vote_and_abort(&world, world.reserving().await, take_lamp()).await;
 }

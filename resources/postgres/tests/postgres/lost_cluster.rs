@@ -12,7 +12,7 @@ use unanimo_coordinator::Operator;
 use crate::cluster::Shop;
 use crate::processes::Process;
 use crate::reservations::fail_before;
-use crate::support::{Plan, Script, TIMEOUT, World};
+use crate::support::{Script, TIMEOUT, World};
 
 /// Selects the clusters to which the participants of a database belong.
 const IDENTITIES: &str =
@@ -48,7 +48,7 @@ async fn start_replacement(world: &World, bystander: &str) -> Shop {
 async fn a_retry_after_the_loss_of_the_cluster_finds_the_commit() {
     let (world, lost) = (World::new("lost_cluster").await, Shop::start().await);
     let rooms = "create table rooms (room int unique initially deferred)";
-    world.client.batch_execute(rooms).await.unwrap();
+    world.run(rooms).await;
     let transactions = REQUESTS.map(|_| lost.client().new_transaction());
     let submit_all = async |shop: &Shop| {
         let writer = Process::start(&world.url, shop.without_folder(MEMBERS[0], 1)).await;
@@ -75,7 +75,7 @@ async fn a_retry_after_the_loss_of_the_cluster_finds_the_commit() {
     let replacement = start_replacement(&world, "lost_bystander").await;
     // Makes `Process::start` wait for the registration at the new cluster.
     let unconfirm = "update unanimo_participants set is_confirmed = false";
-    world.client.batch_execute(unconfirm).await.unwrap();
+    world.run(unconfirm).await;
     assert_eq!(submit_all(&replacement).await, vec![Decision::Commit; 3]);
 }
 
@@ -84,7 +84,7 @@ async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster()
     // Enough orders that the new cluster sends some to each process.
     const ORDERS: usize = 12;
     const NAMES: [&str; 2] = ["stuck_writer", "stuck_reader"];
-    let (world, coordinator) = (World::with_stock("stuck_commits").await, Runtime::new().unwrap());
+    let (world, coordinator) = (World::new("stuck_commits").await, Runtime::new().unwrap());
     let lost = coordinator.spawn(Shop::start()).await.unwrap();
     let start_members = async |shop: &Shop| {
         let mut options = shop.without_folder(NAMES[0], 1);
@@ -99,7 +99,7 @@ async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster()
         &fail_before("repaired", "55P03"),
         "insert into sold values ('lamp')",
     ];
-    let order = Plan::new([
+    let order = Script::of_methods([
         &["update stock set free = free - 1 where item = 'lamp'"],
         &confirm,
         &[],
@@ -127,7 +127,7 @@ async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster()
     coordinator.shutdown_background();
     // The reader forgets its votes, and refuses the retries.
     reader.kill();
-    world.client.batch_execute("drop table seats").await.unwrap();
+    world.run("drop table seats").await;
 
     let replacement = start_replacement(&world, "stuck_bystander").await;
     let started = start_members(&replacement).await;
@@ -135,14 +135,10 @@ async fn commits_that_one_process_cannot_apply_survive_the_loss_of_the_cluster()
         .wait_until(&format!("select count(*) = 1 from ({IDENTITIES}) identities"))
         .await;
     commit_all(&replacement).await;
-    world
-        .client
-        .batch_execute("create table repaired ()")
-        .await
-        .unwrap();
+    world.run("create table repaired ()").await;
     // The killed reader may have left unused records, which stay until their ids are closed.
     let finished = "select not exists (select from unanimo_promises where participant = 'shop/stuck_writer')";
     world.wait_until(finished).await;
-    assert_eq!(world.lamps().await, (20 - ORDERS as i32, ORDERS as i64));
+    assert_eq!(world.lamps().await, (20 - ORDERS as i64, ORDERS as i64));
     started.into_iter().chain([stuck]).for_each(Process::kill);
 }

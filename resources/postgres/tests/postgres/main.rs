@@ -5,20 +5,18 @@
 
 #![allow(clippy::unwrap_used, missing_docs)]
 
+mod admin;
 mod all_drivers;
-mod all_rules_reserving;
-mod answering;
+mod answers;
 mod begins;
 mod bindings;
 mod contention;
-mod crashes;
 mod deferred_triggers;
 mod documented;
 mod driver;
 mod duplicate_names;
 mod failover;
 mod fencing;
-mod hot_rows;
 mod interactive_processes;
 mod journal;
 mod lockout;
@@ -26,14 +24,12 @@ mod logged_faults;
 mod lost_answers;
 mod lost_cluster;
 mod mixed_versions;
-mod overload;
 #[path = "../../../suite/per_database/mod.rs"]
 mod per_database;
 mod pipelined_statements;
 mod pooled_processes;
 mod processes;
 mod promises;
-mod reads_after_commit;
 mod records;
 mod reserving_processes;
 mod round_trips;
@@ -41,6 +37,8 @@ mod settings;
 mod silent_servers;
 mod staging_copies;
 mod sweeps;
+mod unfit_servers;
 mod why;
 
 use all_drivers::*;
+use suite::unknown_fields;

@@ -80,11 +80,7 @@ async fn read_enum(sql: &mut Sql, mut polls: u32) -> Result<Vote, BoxError> {
 #[tokio::test]
 async fn a_dropped_type_lookup_fails_no_later_operation_behind_a_pooler() {
     let (_pooler, world) = Pooler::start("dropped_lookup", "transaction").await;
-    world
-        .client
-        .batch_execute("create type mood as enum ('glad')")
-        .await
-        .unwrap();
+    world.run("create type mood as enum ('glad')").await;
     let postgres = Postgres::connect_with(world.options())
         .await
         .unwrap()

@@ -5,7 +5,7 @@ use unanimo_client::Decision;
 use crate::cluster::Shop;
 use crate::pooler::Pooler;
 use crate::processes::{Process, submit, submit_bytes, wait_for_lock, wait_for_prepared};
-use crate::support::{Plan, Script};
+use crate::support::Script;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_promise_passes_to_another_process_through_a_pooler() {
@@ -19,12 +19,8 @@ async fn a_promise_passes_to_another_process_through_a_pooler() {
         assert_eq!(submitted.unwrap().unwrap(), Decision::Commit);
     }
 
-    world
-        .client
-        .batch_execute("select pg_advisory_lock(91)")
-        .await
-        .unwrap();
-    let slow = Plan::new([
+    world.run("select pg_advisory_lock(91)").await;
+    let slow = Script::of_methods([
         &["insert into seats values (7, 'a')", &wait_for_lock(91)],
         &[],
         &[],
@@ -38,11 +34,7 @@ async fn a_promise_passes_to_another_process_through_a_pooler() {
     wait_for_prepared(&world, "pooled_journal", 1).await;
     first.kill();
     let next = Process::start(&world.url, shop.without_folder("pooled_journal", 1)).await;
-    world
-        .client
-        .batch_execute("select pg_advisory_unlock(91)")
-        .await
-        .unwrap();
+    world.run("select pg_advisory_unlock(91)").await;
     assert_eq!(submitted.await.unwrap().unwrap(), Decision::Commit);
     world.wait_until("select count(*) = 7 from seats").await;
     for process in [next, other] {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{join, join_all, select_all};
-use tokio::time::Instant;
 use unanimo_core::RequestHash;
 use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder, retry_until_ok};
 use unanimo_participant::shared_journal::{Lookup, Promise};
@@ -13,7 +12,7 @@ use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager};
 use unanimo_postgres::{BoxError, Sql, Vote};
 
 use crate::driver::Postgres;
-use crate::support::{Plan, Plans, TIMEOUT, World, connect, journal_of, no, take_seat, transaction};
+use crate::support::{Script, World, connect, connect_reserving, journal_of, take_seat, transaction};
 use crate::unused_records::Service;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -21,7 +20,7 @@ async fn a_promise_is_recorded_while_all_connections_for_commits_are_in_use() {
     let world = World::new("recorded_apart").await;
     let mut options = world.options();
     (options.shares_journal, options.finishing_connections) = (true, 1);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let journal = journal_of(&postgres).await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
 
@@ -60,7 +59,7 @@ async fn a_promise_is_recorded_despite_a_concurrent_journal_update() {
     let world = World::new("isolated").await;
     let mut options = world.serializable_options();
     options.shares_journal = true;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let journal = journal_of(&postgres).await;
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
 
@@ -91,12 +90,12 @@ async fn records_left_by_a_crash_are_replaced() {
     let world = World::new("left_records").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let journal = journal_of(&postgres).await;
     let transactions = [1, 2, 3].map(transaction);
     for left in &transactions[..2] {
         let insert = format!("insert into unanimo_promises values ('test/left_records', '{left}', 0, 'old')");
-        world.client.batch_execute(&insert).await.unwrap();
+        world.run(&insert).await;
     }
     for (tx, seat) in transactions.into_iter().zip(1..) {
         postgres.prepare(tx, take_seat(seat)).await.unwrap();
@@ -128,7 +127,7 @@ async fn a_dropped_statement_that_fails_leaves_the_record_of_another_process_alo
     let world = World::new("dropped_statement").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let other = world.start_with(options.clone()).await;
+    let other = world.preparing_with(options.clone()).await;
     let one = Postgres::connect_with(options).await.unwrap();
     let one = one.operation(take_twice);
     let (records, other_records) = (journal_of(&one).await, journal_of(&other).await);
@@ -169,7 +168,7 @@ async fn list_open_promises(
         "delete from unanimo_promises where transaction = '{}'",
         transaction(2)
     );
-    world.client.batch_execute(&lose).await.unwrap();
+    world.run(&lose).await;
     world.wait_until(are_old).await;
     assert_eq!(journal.open_promises().await.unwrap(), [transaction(3)]);
     let left = format!(
@@ -185,7 +184,7 @@ async fn old_prepared_transactions_with_a_record_are_listed() {
     let world = World::new("open_prepared").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let service = world.start_with(options).await;
+    let service = world.preparing_with(options).await;
     let are_old = "select bool_and(prepared < now() - interval '2 seconds') from pg_prepared_xacts \
                    where starts_with(gid, 'unanimo/test/open_prepared/')";
     list_open_promises(&world, &service, take_seat, are_old).await;
@@ -196,17 +195,17 @@ async fn old_reservations_with_a_record_are_listed() {
     let world = World::new("open_reserved").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    let service = connect_reserving(options).await;
     service.prepared().await.unwrap();
     let plan = |seat: i32| {
         let insert = format!("insert into seats values ({seat}, 'a')");
-        Plan::new([&[&insert], &[], &[]]).bytes()
+        Script::of_methods([&[&insert], &[], &[]]).bytes()
     };
     let are_old = "select bool_and(reserved < now() - interval '2 seconds') from unanimo_reservations";
     list_open_promises(&world, &service, plan, are_old).await;
 
     let step_clock_back = "update unanimo_reservations set reserved = reserved + interval '3 hours'";
-    world.client.batch_execute(step_clock_back).await.unwrap();
+    world.run(step_clock_back).await;
     assert_eq!(
         journal_of(&service).await.open_promises().await.unwrap(),
         [transaction(3)]
@@ -218,10 +217,10 @@ async fn idle_connections_of_operations_do_not_lock_out_records() {
     let world = World::new("no_slot").await;
     let role =
         "create role no_slot login; grant all on schema no_slot to no_slot; grant all on seats to no_slot";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     (options.url, options.shares_journal) = (options.url.replace("postgres@", "no_slot@"), true);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let journal = journal_of(&postgres).await;
     let promise = |number| journal.promise(transaction(number), RequestHash::NONE, "record".into());
     for (number, seat) in [(1, 1), (2, 2)] {
@@ -231,13 +230,13 @@ async fn idle_connections_of_operations_do_not_lock_out_records() {
             .unwrap();
     }
     let limit = "alter role no_slot connection limit 0";
-    world.client.batch_execute(limit).await.unwrap();
+    world.run(limit).await;
     let promised = promise(1).await;
     assert!(matches!(promised, Ok(Promise::Yes(_))), "{promised:?}");
 
     let close = "select pg_terminate_backend(pid, 60000) from pg_stat_activity \
                  where usename = 'no_slot' and starts_with(query, 'with journal as')";
-    world.client.batch_execute(close).await.unwrap();
+    world.run(close).await;
     let branch =
         "select pid from pg_stat_activity where usename = 'no_slot' and state = 'idle in transaction'";
     let branch: i32 = world.client.query_one(branch, &[]).await.unwrap().get(0);
@@ -257,11 +256,11 @@ async fn retries_add_no_sessions_while_a_synchronous_standby_is_down() {
     // as stalled.
     let clock = "create function no_standby.now() returns timestamptz language sql \
                  as $$ select pg_catalog.now() + interval '1 minute' $$";
-    world.client.batch_execute(clock).await.unwrap();
+    world.run(clock).await;
     let mut options = world.options();
     options.url = options.url.replace("no_standby", "no_standby%2Cpg_catalog");
     (options.shares_journal, options.finishing_connections) = (true, 1);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let journal = journal_of(&postgres).await;
     let waiting =
         |count: u32| format!("select count(*) = {count} from pg_stat_activity where wait_event = 'SyncRep'");
@@ -287,8 +286,8 @@ async fn a_repeated_prepare_of_a_promise_needs_no_connection_for_operations() {
     let world = World::new("queued_duplicate").await;
     let mut options = world.options();
     (options.shares_journal, options.connections) = (true, 1);
-    let promising = world.start_with(options.clone()).await;
-    let exhausted = world.start_with(options).await;
+    let promising = world.preparing_with(options.clone()).await;
+    let exhausted = world.preparing_with(options).await;
     let journal = journal_of(&promising).await;
     promising.prepare(transaction(1), take_seat(1)).await.unwrap();
     exhausted.prepare(transaction(2), take_seat(2)).await.unwrap();
@@ -314,12 +313,12 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
         create function read_locks() returns setof pg_catalog.pg_locks language sql
         as $$ select nextval('reads'); select * from pg_catalog.pg_locks $$;
         create view lock_probe.pg_locks as select * from read_locks()";
-    world.client.batch_execute(count_reads).await.unwrap();
+    world.run(count_reads).await;
     let mut options = world.options();
     // With this search path the view hides that of the catalog.
     options.url = options.url.replace("lock_probe", "lock_probe,pg_catalog");
     options.shares_journal = true;
-    let service = world.start_with(options).await;
+    let service = world.preparing_with(options).await;
     let journal = journal_of(&service).await;
     let is_read = async || {
         let row = world.client.query_one("select is_called from reads", &[]).await;
@@ -331,7 +330,7 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
         "insert into unanimo_promises values ('test/lock_probe', '{}', 0, '')",
         transaction(2)
     );
-    world.client.batch_execute(&record).await.unwrap();
+    world.run(&record).await;
     let found = journal.find(transaction(2)).await;
     assert!(matches!(found, Ok(Lookup::Unprepared { .. })), "{found:?}");
     assert!(!is_read().await);
@@ -344,31 +343,17 @@ async fn a_lookup_reads_the_servers_locks_only_for_a_locked_branch() {
 }
 
 #[tokio::test]
-async fn the_wait_for_a_connection_takes_at_most_half_of_the_operation_timeout() {
-    let world = World::new("half_timeout").await;
-    let mut options = world.options();
-    options.connections = 1;
-    let service = world.start_with(options).await;
-    service.prepare(transaction(1), take_seat(1)).await.unwrap();
-    tokio::time::pause();
-    let begun = Instant::now();
-    let reason = no(&service, 2, take_seat(2)).await;
-    assert!(reason.starts_with("busy: all database connections"), "{reason}");
-    assert_eq!(begun.elapsed().as_secs(), TIMEOUT.as_secs() / 2);
-}
-
-#[tokio::test]
 async fn blocked_lookups_leave_connections_for_commits() {
     let world = World::new("bulkhead").await;
     let mut options = world.options();
     (options.shares_journal, options.finishing_connections) = (true, 2);
-    let service = world.start_with(options).await;
+    let service = world.preparing_with(options).await;
     let journal = journal_of(&service).await;
     service.prepare(transaction(1), take_seat(1)).await.unwrap();
     let promise = journal.promise(transaction(1), RequestHash::NONE, "record".into());
     assert!(matches!(promise.await, Ok(Promise::Yes(_))));
     let block = "begin; lock table unanimo_participants";
-    world.client.batch_execute(block).await.unwrap();
+    world.run(block).await;
     let committing = async {
         // The first query of a lookup does not block, so an earlier commit would get a connection even
         // without the bulkhead.
@@ -388,7 +373,7 @@ async fn concurrent_syncs_share_a_forced_write() {
     let world = World::new("shared_syncs").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let journal = journal_of(&world.start_with(options).await).await;
+    let journal = journal_of(&world.preparing_with(options).await).await;
     let synced = join_all((0..5).map(async |_| journal.sync().await.unwrap().position.0)).await;
     assert_eq!(synced, [1, 2, 2, 2, 2]);
 }
@@ -398,20 +383,12 @@ async fn a_restored_table_without_buckets_stops_the_process() {
     let world = World::new("lost_buckets").await;
     let mut options = world.options();
     options.shares_journal = true;
-    let journal = journal_of(&world.start_with(options).await).await;
+    let journal = journal_of(&world.preparing_with(options).await).await;
     let restore = "alter table unanimo_participants drop bucket";
-    world.client.batch_execute(restore).await.unwrap();
+    world.run(restore).await;
     let error = journal.heartbeat("127.0.0.1:1").await.unwrap_err();
     assert!(matches!(error, ResourceError::Failed { .. }), "{error}");
     assert!(error.to_string().contains("restart the process"), "{error}");
-}
-
-#[tokio::test]
-async fn with_a_data_folder_a_malformed_reservation_needs_no_connection() {
-    let options = World::new("malformed_at_once").await.options();
-    let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
-    let vote = service.prepare(transaction(1), "{".into()).now_or_never();
-    assert!(matches!(vote, Some(Ok(Preparation::NoWith(_)))), "{vote:?}");
 }
 
 #[tokio::test]
@@ -420,7 +397,7 @@ async fn a_journal_without_buckets_is_migrated() {
     let create = "create table unanimo_participants (participant text collate \"C\" primary key, generation bigint not null, \
                   position bigint not null, server_run bigint not null, is_confirmed boolean not null, cluster_identity text, \
                   closed_below uuid)";
-    world.client.batch_execute(create).await.unwrap();
+    world.run(create).await;
     let service = Service::start(&world).await;
     service.book(1).await;
     service.book(2).await;
@@ -443,7 +420,7 @@ async fn cached_plans_skip_the_row_versions_that_an_old_snapshot_retains() {
         create trigger before_update before update on unanimo_participants execute function count_blocks('-1');
         create trigger after_update after update on unanimo_participants execute function count_blocks('1');
         alter table unanimo_participants set (autovacuum_enabled = off); analyze unanimo_participants";
-    world.client.batch_execute(count_blocks).await.unwrap();
+    world.run(count_blocks).await;
     for seat in 1..=16 {
         service.book(seat).await;
     }
@@ -454,7 +431,7 @@ async fn cached_plans_skip_the_row_versions_that_an_old_snapshot_retains() {
         update unanimo_participants set position = position + 256, bucket = step
             where participant = 'test/old_snapshot' and bucket = step - 1;
         end loop; end $$; delete from blocks";
-    world.client.batch_execute(add_versions).await.unwrap();
+    world.run(add_versions).await;
     world
         .wait_until("select max(bucket) = 5000 from unanimo_participants")
         .await;

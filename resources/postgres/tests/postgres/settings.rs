@@ -1,7 +1,5 @@
 //! Settings of the server, its users and a pooler.
 
-use std::time::Duration;
-
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use unanimo_harness::{Log, PostgresServer, fresh_folder};
@@ -9,11 +7,11 @@ use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{ConnectError, PostgresOptions, ServerError};
 use unanimo_sql::postgres::connector::Connector;
 
+use crate::dialect::{CONNECTIONS, server_url};
 use crate::driver::Postgres;
 use crate::pooler::Pooler;
-use crate::reservations::take_lamp;
 use crate::support::{
-    CONNECTIONS, Plans, Script, TIMEOUT, World, commit, connect, no, server_url, take_seat, transaction, yes,
+    Script, TIMEOUT, World, commit, connect, connect_reserving, no, take_lamp, take_seat, transaction, yes,
 };
 
 async fn connect_error(options: PostgresOptions) -> ConnectError {
@@ -28,7 +26,7 @@ async fn a_stalled_start_check_times_out() {
     let world = World::new("stalled_check").await;
     // The check waits for this transaction when it creates the same table.
     let block = "begin; create table unanimo_marks ()";
-    world.client.batch_execute(block).await.unwrap();
+    world.run(block).await;
     let mut start = Box::pin(connect_error(world.options()));
     let is_blocked = "select exists (select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid)))";
     tokio::select! {
@@ -69,7 +67,7 @@ async fn wrong_settings_are_reported_with_their_remedies() {
 async fn a_server_without_fsync_is_refused_at_the_start_and_after_a_restart() {
     let mut server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "20")]).unwrap();
     let world = World::at(&server.url("postgres"), "without_fsync").await;
-    let running = world.start().await;
+    let running = world.preparing().await;
     let redo = yes(&running, 1, take_seat(1)).await;
     server.set(&[("fsync", "off")]);
     server.restart().unwrap();
@@ -94,7 +92,7 @@ async fn unsafe_defaults_of_the_user_are_overridden() {
     world.run(prepare).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "unsafe_defaults@");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let check = "create function check_settings() returns trigger language plpgsql as $$ begin
             assert current_setting('synchronous_commit') = 'on' and coalesce(current_setting('transaction_timeout', true), '0') = '0';
             return null; end $$;
@@ -114,7 +112,7 @@ async fn default_options_follow_a_small_server() {
     let world = World::at(&server.url("postgres"), "small_server").await;
     let mut options = world.options();
     options.in_flight = 4096;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     yes(&postgres, 2, take_seat(2)).await;
     let reason = no(&postgres, 3, take_seat(3)).await;
@@ -130,14 +128,14 @@ async fn default_options_follow_a_small_server() {
 async fn a_low_connection_limit_of_the_role_is_reported() {
     let world = World::new("low_limit").await;
     let role = "create role low_limit login connection limit 10; grant all on schema low_limit to low_limit";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "low_limit@");
     options.connections = 20;
     let error = connect_error(options.clone()).await.to_string();
     let remedy = "alter role low_limit connection limit 60";
     assert!(error.contains(remedy), "{error}");
-    world.client.batch_execute(remedy).await.unwrap();
+    world.run(remedy).await;
     Postgres::connect_with(options).await.unwrap();
 }
 
@@ -173,10 +171,10 @@ async fn holds_warn_if_their_connections_exceed_a_limit() {
     let world = World::new("hold_limit").await;
     let role =
         "create role hold_limit login connection limit 40; grant all on schema hold_limit to hold_limit";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "hold_limit@");
-    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    let manager = connect_reserving(options).await;
     manager.holds().await.unwrap();
     assert_eq!(
         log.count(&["may open 50 connections", "alter role hold_limit"]),
@@ -186,11 +184,11 @@ async fn holds_warn_if_their_connections_exceed_a_limit() {
 
 #[tokio::test]
 async fn a_service_with_reservations_needs_connections_for_its_decisions() {
-    let world = World::with_stock("decision_connections").await;
+    let world = World::new("decision_connections").await;
     let mut options = world.options();
     // With this value, `max_connections` suffices for everything except the connections that apply decisions.
     options.connections = CONNECTIONS - 20;
-    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    let manager = connect_reserving(options).await;
     let error = manager.prepared().await.unwrap_err().to_string();
     assert!(error.contains("max_connections is 300"), "{error}");
 }
@@ -200,7 +198,7 @@ async fn a_service_with_reservations_needs_connections_for_its_decisions() {
 #[tokio::test]
 async fn operation_sessions_have_tcp_keepalives() {
     let world = World::new("probes").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let note = "insert into seats values (1, current_setting('tcp_keepalives_idle'))";
     let redo = yes(&postgres, 1, Script::new(&[note]).bytes()).await;
     commit(&postgres, 1, redo).await;
@@ -212,7 +210,7 @@ async fn operation_sessions_have_tcp_keepalives() {
 async fn a_privilege_error_includes_the_grant_statement() {
     let world = World::new("no_rights").await;
     let role = "create role no_rights login; grant usage on schema no_rights to no_rights";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_rights@");
     // One error has the SQL for all tables, including those that are created on first use.
@@ -225,11 +223,8 @@ async fn a_privilege_error_includes_the_grant_statement() {
         assert!(error.to_string().contains("in the database postgres"), "{error}");
         // An administrator's session does not have the service's path.
         let as_administrator = format!("set search_path = public; {sql}");
-        world.client.batch_execute(&as_administrator).await.unwrap();
-        let manager = Postgres::connect_with(options.clone())
-            .await
-            .unwrap()
-            .reservation(Plans);
+        world.run(&as_administrator).await;
+        let manager = connect_reserving(options.clone()).await;
         manager.holds().await.unwrap();
         if !shares_journal {
             manager.prepared().await.unwrap();
@@ -243,7 +238,7 @@ async fn a_refused_role_creates_no_table_for_later_use() {
     let world = World::new("wrong_role").await;
     Postgres::connect_with(world.options()).await.unwrap();
     let role = "create role wrong_role login; grant all on schema wrong_role to wrong_role";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "wrong_role@");
     let error = connect_error(options).await.to_string();
@@ -255,7 +250,7 @@ async fn a_refused_role_creates_no_table_for_later_use() {
 #[tokio::test]
 async fn row_level_security_without_a_policy_is_refused() {
     let world = World::new("hidden_rows").await;
-    let run = async |sql: &str| world.client.batch_execute(sql).await.unwrap();
+    let run = async |sql: &str| world.run(sql).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "hidden_rows@");
     run("create role hidden_rows login; grant all on schema hidden_rows to hidden_rows").await;
@@ -282,23 +277,19 @@ async fn an_unlogged_table_of_the_library_is_refused() {
         "{}; alter table unanimo_marks set unlogged",
         unanimo_postgres::tables()
     );
-    world.client.batch_execute(&create).await.unwrap();
+    world.run(&create).await;
     let error = connect_error(world.options()).await;
     let ConnectError::Server(ServerError::Table { sql, .. }) = &error else {
         panic!("{error}");
     };
-    world.client.batch_execute(sql).await.unwrap();
-    world.start().await;
+    world.run(sql).await;
+    world.preparing().await;
 }
 
 #[tokio::test]
 async fn a_schema_that_the_role_may_not_use_is_named() {
     let world = World::new("no_usage").await;
-    world
-        .client
-        .batch_execute("create role no_usage login")
-        .await
-        .unwrap();
+    world.run("create role no_usage login").await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_usage@");
     let error = connect_error(options).await.to_string();
@@ -321,7 +312,7 @@ async fn a_participant_with_a_folder_needs_the_timeline_at_its_start() {
     let world = World::at(&format!("{address}/no_timeline"), "no_timeline").await;
     let role = "create role no_timeline login; grant all on schema no_timeline to no_timeline;
                 revoke execute on function pg_current_wal_lsn() from public";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "no_timeline@");
     let error = connect_error(options.clone()).await;
@@ -336,12 +327,12 @@ async fn a_participant_with_a_folder_needs_the_timeline_at_its_start() {
 #[tokio::test]
 async fn every_connection_of_the_library_detects_a_dead_client() {
     let world = World::new("keepalive").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let record = "create table keepalives (idle text);
         create function record() returns trigger language plpgsql
             as $$ begin insert into keepalives values (current_setting('tcp_keepalives_idle')); return null; end $$;
         create trigger record after delete on unanimo_marks execute function record()";
-    world.client.batch_execute(record).await.unwrap();
+    world.run(record).await;
     postgres.forget(&[transaction(1)]).await.unwrap();
     let idle = world
         .client
@@ -352,11 +343,7 @@ async fn every_connection_of_the_library_detects_a_dead_client() {
 #[tokio::test]
 async fn a_table_of_the_library_without_its_primary_key_is_refused() {
     let world = World::new("half_restored").await;
-    world
-        .client
-        .batch_execute("create table unanimo_marks (participant text)")
-        .await
-        .unwrap();
+    world.run("create table unanimo_marks (participant text)").await;
     let error = connect_error(world.options()).await.to_string();
     for expected in [
         "unanimo_marks has no primary key",
@@ -373,14 +360,14 @@ async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
         let child = format!("; create table child () inherits ({table})");
         for layout in ["partition by hash (participant)", &child] {
             let create = format!("create table {table} (participant text) {layout}");
-            world.client.batch_execute(&create).await.unwrap();
+            world.run(&create).await;
             let mut options = world.options();
             options.shares_journal = true;
             let error = connect_error(options).await;
             let is_named = matches!(error, ConnectError::Server(ServerError::Partitioned { table: named }) if named == table);
             assert!(is_named, "{create}: {error}");
             let remove = format!("drop table {table} cascade");
-            world.client.batch_execute(&remove).await.unwrap();
+            world.run(&remove).await;
         }
     }
 }
@@ -388,7 +375,7 @@ async fn a_table_of_the_library_with_partitions_or_children_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pooler_is_refused_where_it_would_break_promises() {
     let (_pooler, world) = Pooler::start("pooled_session", "session").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
@@ -401,10 +388,10 @@ async fn a_pooler_is_refused_where_it_would_break_promises() {
 
     let (_pooler, world) = Pooler::start("pooled_timeout", "transaction").await;
     let limit = "alter role pooled_timeout set statement_timeout = '5s'";
-    world.client.batch_execute(limit).await.unwrap();
+    world.run(limit).await;
     let end =
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'pooled_timeout'";
-    world.client.batch_execute(end).await.unwrap();
+    world.run(end).await;
     let error = connect_error(world.options()).await.to_string();
     assert!(error.contains("statement_timeout is 5s"), "{error}");
 
@@ -415,10 +402,10 @@ async fn a_pooler_is_refused_where_it_would_break_promises() {
 
 #[tokio::test]
 async fn decisions_ignore_the_users_statement_timeout() {
-    let world = World::with_stock("user_timeout").await;
+    let world = World::new("user_timeout").await;
     let mut options = world.options();
     options.url = options.url.replace("-c", "-cstatement_timeout%3D60000%20-c");
-    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    let manager = connect_reserving(options).await;
     // Opens a connection for decisions, and creates the table of holds.
     manager.holds().await.unwrap();
     manager.prepared().await.unwrap();
@@ -429,7 +416,7 @@ async fn decisions_ignore_the_users_statement_timeout() {
                     'begin insert into timeouts values (current_setting(''statement_timeout'')); return null; end';
                 create trigger note_timeout after delete on unanimo_reservations
                     for each row execute function note_timeout()";
-    world.client.batch_execute(note).await.unwrap();
+    world.run(note).await;
     manager.forget(&[transaction(1)]).await.unwrap();
     let timeout = world
         .client
@@ -455,8 +442,8 @@ async fn prepare_overrides_unsafe_session_settings() {
                 create trigger note_settings after insert on unanimo_marks for each row execute function note_settings()";
     let mut options = world.options();
     options.url = options.url.replace("-c", "-cstatement_timeout%3D60000%20-c");
-    let postgres = world.start_with(options).await;
-    world.client.batch_execute(note).await.unwrap();
+    let postgres = world.preparing_with(options).await;
+    world.run(note).await;
     let faster = [
         "set local synchronous_commit = off",
         "insert into seats values (1, 'a')",
@@ -485,28 +472,4 @@ async fn a_server_without_tls_is_refused_with_both_remedies() {
         error.contains("`ssl = on`") && error.contains("sslmode=disable"),
         "{error}"
     );
-}
-
-#[tokio::test]
-async fn timeouts_may_be_unlimited() {
-    let world = World::new("unlimited").await;
-    let mut participant = world.participant();
-    participant.joined_for_at_most = Duration::MAX;
-    let mut options = PostgresOptions::new(&world.url, &participant);
-    (options.operation_timeout, options.lock_timeout) = (Duration::MAX, Duration::MAX);
-    let manager = world.start_with(options).await;
-    commit(&manager, 1, yes(&manager, 1, take_seat(1)).await).await;
-}
-
-#[tokio::test]
-async fn an_empty_postgres_pool_gets_a_connection_and_an_unlimited_one_is_refused() {
-    let world = World::new("pool_sizes").await;
-    let mut options = world.options();
-    (options.connections, options.finishing_connections) = (usize::MAX, usize::MAX);
-    let error = connect_error(options.clone()).await.to_string();
-    assert!(error.contains("max_connections"), "{error}");
-    (options.connections, options.finishing_connections) = (0, 0);
-    let manager = world.start_with(options).await;
-    commit(&manager, 1, yes(&manager, 1, take_seat(1)).await).await;
-    assert_eq!(world.taken().await, [1]);
 }

@@ -23,7 +23,7 @@ async fn a_frozen_host_does_not_block_the_next_one() {
         .url
         .replace('@', &format!("@{},", frozen.local_addr().unwrap()));
     options.url = format!("{url}&target_session_attrs=read-write");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
     assert_eq!(world.taken().await, [1]);
 }
@@ -47,25 +47,12 @@ async fn an_unreachable_host_does_not_hide_the_error_of_another() {
 }
 
 #[tokio::test]
-async fn dead_idle_connections_fail_no_operation() {
-    let world = World::new("dead_idle").await;
-    let (proxy, url) = Proxy::for_url(&world.url).await;
-    let mut options = world.options();
-    options.url = url;
-    let postgres = world.start_with(options).await;
-    commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
-    silence_for_a_minute(&proxy).await;
-    commit(&postgres, 2, yes(&postgres, 2, take_seat(2)).await).await;
-    assert_eq!(world.taken().await, [1, 2]);
-}
-
-#[tokio::test]
 async fn a_begin_without_a_reply_is_not_reported_as_a_slow_operation() {
     let world = World::new("silent_begin").await;
     let (proxy, url) = Proxy::for_url(&world.url).await;
     let mut options = world.options();
     options.url = url;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     // Returns a connection to the pool, so that the next operation needs neither a login nor a probe.
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
     postgres.abort(transaction(1), None).await.unwrap();
@@ -82,7 +69,7 @@ async fn the_wait_for_a_connection_and_the_login_share_one_deadline() {
     let world = World::new("one_deadline").await;
     let mut options = world.options();
     options.connections = 1;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     pause();
     let mut first = Box::pin(postgres.prepare(transaction(1), take_seat(1)));
     let mut second = Box::pin(postgres.prepare(transaction(2), take_seat(2)));

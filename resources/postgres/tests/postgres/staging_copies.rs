@@ -9,8 +9,10 @@ use unanimo_coordinator::Operator;
 use unanimo_participant::ParticipantOptions;
 
 use crate::cluster::Shop;
+use crate::dialect::SERVER;
+use crate::per_database::Kind;
 use crate::processes::{Process, submit};
-use crate::support::{SERVER, Script, TIMEOUT, World, connect};
+use crate::support::{Script, TIMEOUT, World, connect};
 
 /// A participant in a database of its own, and the process of its copy.
 struct Copies {
@@ -23,7 +25,7 @@ struct Copies {
 
 /// The URL of a new database on the common server.
 async fn create_database(name: &str) -> String {
-    let server = connect(&crate::support::server_url().await).await;
+    let server = connect(&crate::dialect::server_url().await).await;
     server
         .batch_execute(&format!("create database {name}"))
         .await
@@ -89,7 +91,7 @@ impl Copies {
                     .success()
             );
         }
-        let copy = Process::start_unregistered(&staging.url, copy).await;
+        let copy = Kind::Prepared.start_unregistered(&staging.url, copy).await;
         Self {
             shop,
             production,

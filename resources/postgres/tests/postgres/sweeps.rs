@@ -6,53 +6,16 @@ use unanimo_core::RequestHash;
 use unanimo_harness::{PostgresServer, TestMetrics, fresh_folder};
 use unanimo_participant::ResourceManager as _;
 
-use crate::driver::Postgres;
 use crate::interruptions::{IS_WAITING, add_slow_trigger, hold_preparing, resume_preparing};
 use crate::journal::start_registered;
-use crate::per_database::metrics::{wait_for_metric, wait_for_metrics};
-use crate::reservations::take_lamp;
-use crate::support::{Plan, Plans, Script, World, commit, take_seat, transaction, vote, yes};
-
-#[tokio::test]
-async fn promise_age_and_lost_promises_are_exported() {
-    let metrics = TestMetrics::start("");
-    let world = World::new("exported").await;
-    let mut options = world.options();
-    options.sweep_pause = Duration::from_millis(10);
-    let postgres = world.start_with(options).await;
-    yes(&postgres, 1, take_seat(1)).await;
-    let redo = yes(&postgres, 2, take_seat(2)).await;
-    wait_for_metric(&metrics, "unanimo_postgres_prepared_transactions", |count| {
-        count == 2.0
-    })
-    .await;
-    wait_for_metric(&metrics, "unanimo_postgres_oldest_prepared_seconds", |age| {
-        age > 0.1
-    })
-    .await;
-    // A committed promise is not reported as lost.
-    commit(&postgres, 2, redo).await;
-    wait_for_metrics(
-        &metrics,
-        [
-            ("unanimo_postgres_prepared_transactions", 1.0),
-            ("unanimo_postgres_lost_promises", 0.0),
-        ],
-    )
-    .await;
-    let gid = "select gid from pg_prepared_xacts where starts_with(gid, 'unanimo/test/exported/')";
-    let gid: String = world.client.query_one(gid, &[]).await.unwrap().get(0);
-    let by_hand = format!("rollback prepared '{gid}'");
-    world.client.batch_execute(&by_hand).await.unwrap();
-    wait_for_metric(&metrics, "unanimo_postgres_lost_promises", |lost| lost == 1.0).await;
-}
+use crate::per_database::metrics::wait_for_metric;
+use crate::support::{Script, World, commit, take_seat, transaction, vote, yes};
 
 #[tokio::test]
 async fn a_prepared_transaction_without_a_record_is_exported() {
     let metrics = TestMetrics::start("");
     let world = World::new("unrecorded").await;
-    let mut options = world.options();
-    options.sweep_pause = Duration::from_millis(10);
+    let options = world.sweeping_options();
     let (postgres, journal) = start_registered(&options, "127.0.0.1:1").await;
     for (number, seat) in [(1, 1), (2, 2)] {
         let tx = transaction(number);
@@ -64,7 +27,7 @@ async fn a_prepared_transaction_without_a_record_is_exported() {
         "delete from unanimo_promises where transaction = '{}'",
         transaction(1)
     );
-    world.client.batch_execute(&delete).await.unwrap();
+    world.run(&delete).await;
     let is_one = |count| count == 1.0;
     wait_for_metric(&metrics, "unanimo_postgres_reappeared_transactions", is_one).await;
 }
@@ -72,13 +35,12 @@ async fn a_prepared_transaction_without_a_record_is_exported() {
 #[tokio::test]
 async fn marks_of_earlier_starts_are_deleted_unless_a_commit_may_be_retried() {
     let world = World::new("old_marks").await;
-    let earlier = world.start().await;
+    let earlier = world.preparing().await;
     let finished = yes(&earlier, 1, take_seat(1)).await;
     commit(&earlier, 1, finished).await;
     let unfinished = yes(&earlier, 2, take_seat(2)).await;
-    let mut options = world.options();
-    options.sweep_pause = Duration::from_millis(10);
-    let postgres = world.start_with(options).await;
+    let options = world.sweeping_options();
+    let postgres = world.preparing_with(options).await;
     postgres
         .restore(transaction(2), unfinished.clone())
         .await
@@ -95,42 +57,14 @@ async fn marks_of_earlier_starts_are_deleted_unless_a_commit_may_be_retried() {
 }
 
 #[tokio::test]
-async fn marks_are_deleted_unless_a_confirmation_may_be_retried() {
-    let world = World::with_stock("reserved_marks").await;
-    let earlier = world.reserving().await;
-    let mut redos = Vec::new();
-    for number in 1..4 {
-        redos.push(yes(&earlier, number, take_lamp()).await);
-    }
-    for (number, redo) in (1..3).zip(&redos) {
-        commit(&earlier, number, redo.clone()).await;
-    }
-    let manager = world.reserving().await;
-    manager.restore(transaction(2), redos[1].clone()).await.unwrap();
-    manager.forget(&[]).await.unwrap();
-    let left = "select array_agg(transaction::text order by transaction) from unanimo_reservations";
-    let left: Vec<String> = world.client.query_one(left, &[]).await.unwrap().get(0);
-    assert_eq!(left, [2, 3].map(|number| transaction(number).to_string()));
-    for (number, redo) in (2..4).zip(&redos[1..]) {
-        commit(&manager, number, redo.clone()).await;
-    }
-    manager.forget(&[transaction(2), transaction(3)]).await.unwrap();
-    world
-        .wait_until("select not exists (select from unanimo_reservations)")
-        .await;
-    assert_eq!(world.lamps().await, (17, 3));
-}
-
-#[tokio::test]
 async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
     let metrics = TestMetrics::start("");
     let world = World::new("sweeps").await;
     add_slow_trigger(&world).await;
-    let mut options = world.options();
-    options.sweep_pause = Duration::from_millis(10);
-    let earlier = world.start().await;
+    let options = world.sweeping_options();
+    let earlier = world.preparing().await;
     yes(&earlier, 1, take_seat(1)).await;
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     yes(&postgres, 2, take_seat(2)).await;
     hold_preparing(&world).await;
     let interrupted = postgres.clone();
@@ -152,7 +86,7 @@ async fn a_sweep_ends_an_interrupted_call_and_nothing_else() {
         "begin; insert into seats values (4, 'a'); prepare transaction 'unanimo/test/sweeps/{}/{incarnation}'",
         transaction(4)
     );
-    world.client.batch_execute(&reappeared).await.unwrap();
+    world.run(&reappeared).await;
     let is_exported = |value| value == 1.0;
     wait_for_metric(&metrics, "unanimo_postgres_reappeared_transactions", is_exported).await;
     let mut kept = postgres.prepared().await.unwrap();
@@ -166,13 +100,13 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
     let server = PostgresServer::start(&fresh_folder(), &[("max_prepared_transactions", "400")]).unwrap();
     let world = World::at(&server.url("postgres"), "failing_abort").await;
     let user = "create role service login; grant all on schema failing_abort to service; grant all on seats to service";
-    world.client.batch_execute(user).await.unwrap();
+    world.run(user).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "service@");
     options.sweep_pause = Duration::from_millis(10);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let revoke = "revoke execute on function pg_terminate_backend from public";
-    world.client.batch_execute(revoke).await.unwrap();
+    world.run(revoke).await;
     let outage = Script::new(&["do $$ begin raise admin_shutdown; end $$"]);
     postgres
         .prepare(transaction(1), outage.bytes())
@@ -184,27 +118,4 @@ async fn a_failing_abort_does_not_stop_the_metrics() {
         age > 0.1
     })
     .await;
-}
-
-#[tokio::test]
-async fn failed_sweeps_are_counted() {
-    let metrics = TestMetrics::start("");
-    let world = World::new("failed_sweeps").await;
-    let mut options = world.options();
-    options.sweep_pause = Duration::from_millis(10);
-    let manager = Postgres::connect_with(options).await.unwrap().reservation(Plans);
-    manager.prepared().await.unwrap();
-    let name = "unanimo_postgres_failed_sweeps_total";
-    yes(&manager, 1, Plan::new([&[], &[], &[]]).bytes()).await;
-    wait_for_metrics(
-        &metrics,
-        [("unanimo_postgres_prepared_transactions", 1.0), (name, 0.0)],
-    )
-    .await;
-    world
-        .client
-        .batch_execute("drop table unanimo_reservations")
-        .await
-        .unwrap();
-    wait_for_metric(&metrics, name, |count| count > 0.0).await;
 }

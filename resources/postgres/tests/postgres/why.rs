@@ -7,9 +7,8 @@ use unanimo_harness::retry_until_ok;
 use unanimo_participant::{LockHolder, ParticipantId, ResourceManager as _, TransactionId};
 
 use crate::cluster::Shop;
-use crate::hot_rows::connect;
-use crate::reservations::take_lamp;
-use crate::support::{self, Script, TIMEOUT, World, run, transaction, yes};
+use crate::dialect::open;
+use crate::support::{self, Script, TIMEOUT, World, patient_options, run, take_lamp, transaction, yes};
 
 /// Waits for an explanation that satisfies the condition.
 async fn wait_for_explanation(
@@ -39,12 +38,12 @@ fn change(participant: &str, seat: i32) -> (ParticipantId, Operation) {
 async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
     let (world, shop) = (World::new("why").await, Shop::start().await);
     let seats = "insert into seats values (1, ''), (2, '')";
-    world.client.batch_execute(seats).await.unwrap();
+    world.run(seats).await;
     let mut coordinators = Vec::new();
     for (name, port) in [("why-back", 1), ("why-front", 2)] {
         let participant = shop.options(name, port);
         coordinators.clone_from(&participant.coordinators);
-        let postgres = connect(&world, &participant).await;
+        let postgres = open(patient_options(&world.url, &participant)).await;
         shop.serve(participant, postgres.operation(run)).await;
     }
     let (client, operator) = (shop.client(), ClusterOperator::of(coordinators));
@@ -77,7 +76,7 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
     let prepared = "select gid from pg_prepared_xacts where starts_with(gid, 'unanimo/shop/why-front/')";
     let prepared: String = world.client.query_one(prepared, &[]).await.unwrap().get(0);
     let roll_back = format!("rollback prepared '{prepared}'");
-    world.client.batch_execute(&roll_back).await.unwrap();
+    world.run(&roll_back).await;
     assert_eq!(second_decision.await.unwrap(), Decision::Commit);
     by_hand.batch_execute("rollback").await.unwrap();
     assert_eq!(first_decision.await.unwrap(), Decision::Commit);
@@ -94,10 +93,10 @@ async fn locks_are_traced_to_their_holders_and_a_lost_promise_is_settled() {
 
 #[tokio::test]
 async fn a_blocked_reservation_reports_its_lock_holder() {
-    let world = World::with_stock("reserves_late").await;
+    let world = World::new("reserves_late").await;
     let manager = world.reserving().await;
     let lock = "begin; update stock set free = 19 where item = 'lamp'";
-    world.client.batch_execute(lock).await.unwrap();
+    world.run(lock).await;
     let looking = async {
         let holders = loop {
             let holders = manager.lock_holders(transaction(1)).await.unwrap();
@@ -106,7 +105,7 @@ async fn a_blocked_reservation_reports_its_lock_holder() {
             }
             tokio::task::yield_now().await;
         };
-        world.client.batch_execute("rollback").await.unwrap();
+        world.run("rollback").await;
         holders
     };
     let (_, holders) = tokio::join!(yes(&manager, 1, take_lamp()), looking);

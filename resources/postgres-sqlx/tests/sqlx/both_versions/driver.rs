@@ -35,7 +35,7 @@ pub(crate) async fn insert_order(sql: &mut Connection, id: i64, item: &str) -> R
 
 /// Takes an item from the stock. False if it is unknown.
 pub(crate) async fn take_item(sql: &mut Connection, item: &str) -> Result<bool, BoxError> {
-    let take = sqlx::query("update stock set number = number - 1 where item = $1");
+    let take = sqlx::query("update stock set free = free - 1 where item = $1");
     Ok(take.bind(item).execute(sql).await?.rows_affected() > 0)
 }
 

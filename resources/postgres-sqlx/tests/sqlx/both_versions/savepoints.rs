@@ -27,7 +27,7 @@ async fn inner_transactions_are_savepoints() {
     let mut options = world.options();
     // A single connection, so that both transactions use it.
     options.connections = 1;
-    let postgres = world.start_with(options).await.operation_bytes(take_seats);
+    let postgres = world.preparing_with(options).await.operation_bytes(take_seats);
     yes(&postgres, 1, Bytes::new()).await;
     assert_eq!(world.taken().await, Vec::<i32>::new());
     postgres.abort(transaction(1), None).await.unwrap();
@@ -50,7 +50,7 @@ async fn inner_transactions_are_savepoints_after_a_failed_begin() {
     let mut options = world.options();
     options.connections = 1;
     let postgres = world
-        .start_with(options)
+        .preparing_with(options)
         .await
         .operation_bytes(fail_to_begin_or_take_seats);
     // sqlx 0.9 then rolls back to the missing savepoint, which makes the library's own rollback fail.

@@ -8,9 +8,8 @@ use unanimo_harness::{AbsentStandby, PostgresServer, fresh_folder};
 use unanimo_participant::shared_journal::Lookup;
 use unanimo_participant::{Bytes, Preparation, ResourceError, ResourceManager, Settlement};
 
-use crate::reservations::take_lamp;
 use crate::suite::holds::{HOUR, id, try_hold};
-use crate::support::{Plan, Script, World, commit, take_seat, transaction, yes};
+use crate::support::{Script, World, commit, plan, take_lamp, take_seat, transaction, yes};
 
 async fn start() -> (PostgresServer, World) {
     // The library has to override the second setting, which hides the warning.
@@ -56,7 +55,7 @@ async fn assert_unconfirmed<T>(
 #[tokio::test]
 async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transaction() {
     let (_server, world) = start().await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     yes(&postgres, 2, take_seat(2)).await;
     let commit_first = async || postgres.commit(transaction(1), redo.clone()).await;
@@ -82,7 +81,6 @@ async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_prepared_transac
 #[tokio::test]
 async fn a_cancelled_wait_for_the_standby_confirms_no_step_of_a_reservation() {
     let (_server, world) = start().await;
-    world.add_stock().await;
     let manager = world.reserving().await;
     let (holds, hold) = (manager.holds().await.unwrap(), id("basket"));
     assert!(try_hold(&holds, &hold, "lamp", HOUR).await);
@@ -126,7 +124,7 @@ async fn a_cancelled_wait_confirms_no_promise_that_raised_its_own_commit_level()
     options.url = options
         .url
         .replace("options=", "options=-csynchronous_commit%3Dlocal%20");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let standby = AbsentStandby::require(&world.url).await;
     let raised = Script::new(&[
         "set local synchronous_commit = on",
@@ -146,14 +144,9 @@ async fn a_cancelled_wait_confirms_no_promise_that_turned_warnings_off() {
     }
     let quiet = ["set client_min_messages = error", "insert into seats values (1)"];
     let (server, world) = start().await;
-    check(&world, world.start().await, Script::new(&quiet).bytes()).await;
+    check(&world, world.preparing().await, Script::new(&quiet).bytes()).await;
     let world = World::at(&server.url("postgres"), "reserving").await;
-    check(
-        &world,
-        world.reserving().await,
-        Plan::new([&quiet, &[], &[]]).bytes(),
-    )
-    .await;
+    check(&world, world.reserving().await, plan([&quiet, &[], &[]])).await;
 }
 
 #[tokio::test]
@@ -183,11 +176,10 @@ async fn a_shared_promise_is_kept_but_not_confirmed_after_a_cancelled_wait() {
         options
     };
     let (server, world) = start().await;
-    check(&world, world.start_with(shared(&world)).await, take_seat(1)).await;
+    check(&world, world.preparing_with(shared(&world)).await, take_seat(1)).await;
     assert_eq!(world.taken().await, [1]);
 
     let world = World::at(&server.url("postgres"), "reserving").await;
-    world.add_stock().await;
     check(&world, world.reserving_with(shared(&world)).await, take_lamp()).await;
     assert_eq!(world.lamps().await, (19, 1));
 }
@@ -205,13 +197,8 @@ async fn the_abort_of_an_interrupted_operation_does_not_wait_for_the_standby() {
     }
     let (_server, world) = start().await;
     let disconnect = ["select pg_terminate_backend(pg_backend_pid())"];
-    interrupt_and_abort(&world, world.start().await, Script::new(&disconnect).bytes()).await;
-    interrupt_and_abort(
-        &world,
-        world.reserving().await,
-        Plan::new([&disconnect, &[], &[]]).bytes(),
-    )
-    .await;
+    interrupt_and_abort(&world, world.preparing().await, Script::new(&disconnect).bytes()).await;
+    interrupt_and_abort(&world, world.reserving().await, plan([&disconnect, &[], &[]])).await;
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ async fn start_server() -> (PostgresServer, World) {
     server.restart().unwrap();
     let world = World::at(&server.url("postgres"), "mutual").await;
     let role = "create role client login replication; grant all on schema mutual to client; grant all on seats to client";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     (server, world)
 }
 
@@ -59,13 +59,13 @@ async fn every_connection_presents_the_current_client_certificate() {
     install("client");
     let options = with_files(&server, &world, "own.pem", "");
     let connector = Connector::new(&options.url, None, "log").await.unwrap();
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
 
     // The server's own certificate has the same issuer, but another subject.
     install("server");
     let close = "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'client'";
-    world.client.batch_execute(close).await.unwrap();
+    world.run(close).await;
     let of_operation = postgres.prepare(transaction(2), take_seat(2)).await.unwrap_err();
     let of_replication = connector.replicate().await.err().unwrap();
     for error in [error_chain(&of_operation), error_chain(&of_replication)] {

@@ -13,7 +13,7 @@ use crate::support::{Script, World, no, run, take_seat, transaction, vote, yes};
 #[tokio::test]
 async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
     let world = World::new("ends_itself").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let (one, other) = (
         "insert into seats values (1, 'a')",
         "insert into seats values (2, 'a')",
@@ -39,7 +39,7 @@ async fn an_operation_that_ends_its_transaction_itself_is_a_no() {
 #[tokio::test]
 async fn a_later_operation_runs_only_while_the_sql_transaction_is_open() {
     let world = World::new("later_operations").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let cases: [(&[&str], &str, bool); 4] = [
         (&["commit"], "select 1", false),
         (&["rollback"], "select 1", false),
@@ -67,7 +67,7 @@ async fn a_later_operation_runs_only_while_the_sql_transaction_is_open() {
 #[tokio::test]
 async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
     let world = World::new("claims_to_read").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let postgres = postgres.operation(
         async |sql: &mut Connection, script: Script| -> Result<Vote, BoxError> {
             run(sql, script).await?;
@@ -92,7 +92,7 @@ async fn an_operation_that_commits_and_claims_read_only_is_a_no() {
 #[tokio::test]
 async fn an_operation_that_renames_its_session_is_a_no() {
     let world = World::new("renames").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let script = [
         "set application_name = 'seats'",
         "insert into seats values (1, 'a')",
@@ -107,7 +107,7 @@ async fn an_operation_that_renames_its_session_is_a_no() {
 #[tokio::test]
 async fn a_swallowed_error_is_a_no() {
     let world = World::new("swallowed").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let scripts: [&[&str]; 2] = [
         &["insert into seats values (1, 'a')", "select 1/0"],
         &["select 1/0"],
@@ -132,7 +132,7 @@ async fn a_swallowed_error_is_a_no() {
 #[tokio::test]
 async fn a_failed_prepare_is_a_no_with_the_servers_reason() {
     let world = World::new("unpreparable").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let insert = "insert into seats values (1, 'a')";
     let cases: [(&[&str], &str); 4] = [
         (&[insert, "notify seats"], "NOTIFY"),
@@ -158,7 +158,7 @@ async fn refusals_say_whether_a_retry_may_succeed() {
     let world = World::new("refusals").await;
     let mut options = world.options();
     options.lock_timeout = Duration::from_millis(50);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let raise = |code| format!("do $$ begin raise exception using errcode = '{code}'; end $$");
     yes(&postgres, 1, take_seat(1)).await;
     // Refused, because the prepared transaction has locked the row.
@@ -190,7 +190,7 @@ async fn a_refusal_quotes_no_data() {
     world
         .run("alter table seats add constraint positive check (seat > 0)")
         .await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let violation = "insert into seats values (-1, 'card 4111')";
     for (service, statement, expected) in [
         (&postgres, violation, "\"positive\" (23514)"),
@@ -238,7 +238,7 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
     let redo = yes(&postgres, 2, insert.bytes()).await;
     postgres.abort(transaction(2), Some(redo)).await.unwrap();
     let migration = "alter table seats add column note text";
-    world.client.batch_execute(migration).await.unwrap();
+    world.run(migration).await;
     assert!(no(&postgres, 3, insert.bytes()).await.starts_with("busy:"));
     yes(&postgres, 4, insert.bytes()).await;
 }
@@ -246,7 +246,7 @@ async fn errors_are_classified_behind_a_transparent_wrapper() {
 #[tokio::test]
 async fn an_operation_without_writes_votes_read_only() {
     let world = World::new("only_reads").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let read = Script::new(&["select * from seats"]).bytes();
     assert_eq!(vote(&postgres, 1, read).await, Preparation::ReadOnly);
     let lock = Script::new(&["insert into seats values (1, 'a')", "savepoint s"]).bytes();
@@ -259,7 +259,7 @@ async fn an_operation_without_writes_votes_read_only() {
 
 #[tokio::test]
 async fn an_operation_that_only_notifies_is_a_no() {
-    let postgres = World::new("only_notifies").await.start().await;
+    let postgres = World::new("only_notifies").await.preparing().await;
     let reason = no(
         &postgres,
         1,
@@ -282,8 +282,8 @@ async fn a_write_to_a_foreign_table_is_a_no() {
             host(inet_server_addr()), inet_server_port(), current_database()); end $$;
         create user mapping for current_user server loopback;
         create foreign table remote (seat int, traveller text) server loopback options (table_name 'seats')";
-    world.client.batch_execute(loopback).await.unwrap();
-    let postgres = world.start().await;
+    world.run(loopback).await;
+    let postgres = world.preparing().await;
     let write = "with added as (insert into remote values (1, 'a') returning seat) select * from added";
     let reason = no(&postgres, 1, Script::new(&[write]).bytes()).await;
     assert!(reason.contains("foreign table"), "{reason}");
@@ -296,7 +296,7 @@ async fn a_write_to_a_foreign_table_is_a_no() {
 async fn a_statement_that_the_driver_cannot_encode_is_a_final_no() {
     let world = World::new("unencodable").await;
     let operation = async |sql: &mut Connection, _: Bytes| execute_unencodable(sql).await.map(|()| Vote::Yes);
-    let postgres = world.start().await.operation_bytes(operation);
+    let postgres = world.preparing().await.operation_bytes(operation);
     let reason = no(&postgres, 1, Bytes::new()).await;
     let names_cause = reason.contains("embedded null") || reason.contains("too many arguments");
     assert!(names_cause && !reason.starts_with("busy:"), "{reason}");
@@ -304,7 +304,7 @@ async fn a_statement_that_the_driver_cannot_encode_is_a_final_no() {
 
 #[tokio::test]
 async fn a_missing_parameter_is_a_final_no() {
-    let postgres = World::new("missing_parameter").await.start().await;
+    let postgres = World::new("missing_parameter").await.preparing().await;
     let insert = Script::new(&["insert into seats values ($1, 'a')"]);
     let reason = no(&postgres, 1, insert.bytes()).await;
     assert!(

@@ -12,7 +12,7 @@ async fn a_hold_of_a_participant_without_statistics_is_found_by_its_key() {
     let _holds = manager.holds().await.unwrap();
     let others = "insert into unanimo_holds select 'test/other', md5(number::text), '', now() + interval '1 hour' \
          from generate_series(1, 10000) number; analyze unanimo_holds";
-    world.client.batch_execute(others).await.unwrap();
+    world.run(others).await;
     let explain = "explain select operation from unanimo_holds where participant = 'test/unanalyzed_holds' and hold = 'cart'";
     let rows = world.client.query(explain, &[]).await.unwrap();
     let plan: Vec<String> = rows.iter().map(|row| row.get(0)).collect();
@@ -21,11 +21,11 @@ async fn a_hold_of_a_participant_without_statistics_is_found_by_its_key() {
 
 #[tokio::test]
 async fn a_renewal_does_not_reserve_again_without_the_primary_key() {
-    let world = World::with_stock("holds_without_key").await;
+    let world = World::new("holds_without_key").await;
     let (holds, cart) = (world.reserving().await.holds().await.unwrap(), id("cart"));
     assert!(try_hold(&holds, &cart, "lamp", HOUR).await);
     let drop_key = "alter table unanimo_holds drop constraint unanimo_holds_pkey";
-    world.client.batch_execute(drop_key).await.unwrap();
+    world.run(drop_key).await;
     let vote = holds.hold(&cart, take("lamp"), HOUR).await.unwrap();
     assert!(
         matches!(&vote, Vote::No { reason } if reason.contains("42P10")),

@@ -13,11 +13,11 @@ use crate::support::{Script, TIMEOUT, World, commit, no, take_seat, transaction,
 #[tokio::test]
 async fn a_killed_idle_connection_does_not_fail_a_vote() {
     let world = World::new("closed").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     let close = "select pg_terminate_backend(pid, 60000) from pg_stat_activity \
                  where starts_with(application_name, 'unanimo/test/closed/')";
-    world.client.batch_execute(close).await.unwrap();
+    world.run(close).await;
     yes(&postgres, 2, take_seat(2)).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
@@ -26,7 +26,7 @@ async fn a_killed_idle_connection_does_not_fail_a_vote() {
 #[tokio::test]
 async fn a_connection_lost_during_an_operation_leaves_no_locks() {
     let world = World::new("lost_connection").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let end_itself = "select pg_terminate_backend(pg_backend_pid())";
     let script = Script::new(&["insert into seats values (1, 'a')", end_itself]).bytes();
     let error = postgres.prepare(transaction(1), script).await.unwrap_err();
@@ -45,17 +45,17 @@ pub(crate) async fn add_slow_trigger(world: &World) {
                 end $$;
                 create constraint trigger wait after insert on seats deferrable initially deferred
                 for each row execute function wait()";
-    world.client.batch_execute(slow).await.unwrap();
+    world.run(slow).await;
 }
 
 pub(crate) async fn hold_preparing(world: &World) {
     let lock = "select pg_advisory_lock(hashtext(current_schema::text))";
-    world.client.batch_execute(lock).await.unwrap();
+    world.run(lock).await;
 }
 
 pub(crate) async fn resume_preparing(world: &World) {
     let unlock = "select pg_advisory_unlock(hashtext(current_schema::text))";
-    world.client.batch_execute(unlock).await.unwrap();
+    world.run(unlock).await;
 }
 
 pub(crate) const IS_WAITING: &str = "select count(*) > 0 from pg_stat_activity
@@ -70,14 +70,14 @@ async fn a_restart_kills_an_in_flight_prepare() {
     // Disables the server's client check, which would end the statement as soon as the client is gone.
     let never = "-cclient_connection_check_interval%3D0%20-c";
     options.url = options.url.replace("-c", never);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let dying = tokio::spawn(async move { vote(&postgres, 1, take_seat(1)).await });
     world.wait_until(IS_WAITING).await;
     dying.abort();
     assert!(dying.await.unwrap_err().is_cancelled());
     // The server still executes the statement, although its client is gone.
     world.wait_until(IS_WAITING).await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     resume_preparing(&world).await;
     yes(&postgres, 2, take_seat(1)).await;
     assert_eq!(postgres.prepared().await.unwrap(), [transaction(2)]);
@@ -88,7 +88,7 @@ async fn a_timed_out_operation_is_cancelled_at_the_server() {
     let world = World::new("too_long").await;
     let mut options = world.options();
     options.operation_timeout = Duration::from_millis(300);
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     hold_preparing(&world).await;
     let wait = "select pg_advisory_lock_shared(hashtext(current_schema::text))";
     let operation = Script::new(&[wait]).bytes();
@@ -113,7 +113,7 @@ async fn a_timed_out_operation_is_cancelled_at_the_server() {
 #[tokio::test]
 async fn a_panicking_operation_leaves_no_locks() {
     let world = World::new("panics").await;
-    let postgres = world.start().await.operation_bytes(
+    let postgres = world.preparing().await.operation_bytes(
         async |sql: &mut Connection, _: Bytes| -> Result<Vote, BoxError> {
             execute(sql, "insert into seats values (1, 'a')").await?;
             panic!("simulated panic")
@@ -181,7 +181,7 @@ async fn an_abort_does_not_wait_for_an_abandoned_query() {
     const SLOW: &str = "select pg_sleep(603)";
     static ABANDON: Notify = Notify::const_new();
     let world = World::new("aborted_query").await;
-    let postgres = world.start().await.operation_bytes(
+    let postgres = world.preparing().await.operation_bytes(
         async |sql: &mut Connection, _: Bytes| -> Result<Vote, BoxError> {
             execute(sql, "set local statement_timeout = 0").await?;
             tokio::select! {

@@ -10,7 +10,7 @@ use unanimo_postgres::PostgresOptions;
 use unanimo_sql::postgres::connector::Connector;
 
 use crate::driver::Postgres;
-use crate::support::{Plan, Plans, TIMEOUT, World, commit, yes};
+use crate::support::{Scripts, TIMEOUT, World, commit, plan, yes};
 
 /// Tells a child process what to expect: `login`, or a part of the error.
 const EXPECTED: &str = "EXPECTED_LOGIN";
@@ -21,7 +21,7 @@ async fn start(certificate: &str, protocol: &str) -> (PostgresServer, World) {
     let world = World::at(&server.url("postgres"), "shop").await;
     let role = "set password_encryption = 'scram-sha-256'; create role shop login replication password 'se:cret'; \
                 grant all on schema shop to shop; grant all on seats to shop";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let rules: String = world.client.query_one("show hba_file", &[]).await.unwrap().get(0);
     let others = fs::read_to_string(&rules).unwrap();
     fs::write(
@@ -49,7 +49,7 @@ async fn log_in_by_environment(expected: &str) {
     let mut options = PostgresOptions::new("", &participant);
     options.operation_timeout = TIMEOUT;
     let service = match Postgres::connect_with(options).await {
-        Ok(postgres) => postgres.reservation(Plans),
+        Ok(postgres) => postgres.reservation(Scripts),
         Err(error) => {
             return assert!(
                 error.to_string().contains(expected) && expected != "login",
@@ -61,7 +61,7 @@ async fn log_in_by_environment(expected: &str) {
     service.prepared().await.unwrap();
     let is_encrypted = "select 1 / count(*), 1 / (select count(*) + 1 from seats) from pg_stat_ssl where ssl and pid = pg_backend_pid()";
     let number = std::process::id().into();
-    let redo = yes(&service, number, Plan::new([&[is_encrypted], &[], &[]]).bytes()).await;
+    let redo = yes(&service, number, plan([&[is_encrypted], &[], &[]])).await;
     commit(&service, number, redo).await;
     Connector::new("", None, "log")
         .await

@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use unanimo_participant::{Preparation, ResourceError, ResourceManager as _};
+use unanimo_participant::{ResourceError, ResourceManager as _};
 use unanimo_sql::postgres::connector::Connector;
 
+use crate::dialect::SERVER;
 use crate::driver::Postgres;
-use crate::support::{Plan, SERVER, Script, World, commit, no, take_seat, transaction, yes};
+use crate::support::{Script, World, commit, no, take_seat, transaction, yes};
 
 #[tokio::test]
 async fn another_user_ends_a_promise_if_both_take_the_same_role() {
@@ -14,7 +15,7 @@ async fn another_user_ends_a_promise_if_both_take_the_same_role() {
     let roles = "create role rotated_owner; grant all on schema rotated to rotated_owner;
                  alter table seats owner to rotated_owner;
                  create role rotated_1 login in role rotated_owner; create role rotated_2 login in role rotated_owner";
-    world.client.batch_execute(roles).await.unwrap();
+    world.run(roles).await;
     let options = |user: u32, role: Option<&str>| {
         let mut options = world.options();
         options.url = options.url.replace("postgres@", &format!("rotated_{user}@"));
@@ -22,17 +23,17 @@ async fn another_user_ends_a_promise_if_both_take_the_same_role() {
         options
     };
     let owner = Some("rotated_owner");
-    let first = world.start_with(options(1, owner)).await;
+    let first = world.preparing_with(options(1, owner)).await;
     let redo = yes(&first, 1, take_seat(1)).await;
     drop(first);
     let closed = "select count(*) = 0 from pg_stat_activity where usename = 'rotated_1'";
     world.wait_until(closed).await;
-    let without = world.start_with(options(2, None)).await;
+    let without = world.preparing_with(options(2, None)).await;
     let error = without.commit(transaction(1), redo.clone()).await.unwrap_err();
     assert!(matches!(error, ResourceError::Unavailable { .. }), "{error}");
     assert!(error.to_string().contains("PostgresOptions::role"), "{error}");
     drop(without);
-    let second = world.start_with(options(2, owner)).await;
+    let second = world.preparing_with(options(2, owner)).await;
     second.commit(transaction(1), redo).await.unwrap();
     assert_eq!(world.taken().await, [1]);
 }
@@ -42,22 +43,18 @@ async fn a_session_of_the_previous_user_names_the_missing_privilege() {
     let world = World::new("leftover").await;
     let roles = "create role leftover; grant all on schema leftover to leftover;
                  create role leftover_1 login in role leftover; create role leftover_2 login in role leftover";
-    world.client.batch_execute(roles).await.unwrap();
+    world.run(roles).await;
     let options = |user: u32| {
         let mut options = world.options();
         options.url = options.url.replace("postgres@", &format!("leftover_{user}@"));
         options.role = Some("leftover".to_owned());
         options
     };
-    let _first = world.start_with(options(1)).await;
+    let _first = world.preparing_with(options(1)).await;
     let second = Postgres::connect_with(options(2)).await.unwrap();
     let error = second.prepared().await.unwrap_err().to_string();
     assert!(error.contains("Grant pg_signal_backend"), "{error}");
-    world
-        .client
-        .batch_execute("grant pg_signal_backend to leftover_2")
-        .await
-        .unwrap();
+    world.run("grant pg_signal_backend to leftover_2").await;
     second.prepared().await.unwrap();
 }
 
@@ -67,10 +64,10 @@ async fn an_operation_may_take_another_role() {
     let world = World::new("customers").await;
     let roles = "create role customer; grant usage on schema customers to customer; grant insert on seats to customer;
                  create role customers_user login in role customer; grant all on schema customers to customers_user";
-    world.client.batch_execute(roles).await.unwrap();
+    world.run(roles).await;
     let mut options = world.options();
     options.url = options.url.replace("postgres@", "customers_user@");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     let script = ["set local role customer", "insert into seats values (1, 'a')"];
     let redo = yes(&postgres, 1, Script::new(&script).bytes()).await;
     postgres.commit(transaction(1), redo).await.unwrap();
@@ -82,11 +79,11 @@ async fn a_changed_password_needs_no_restart() {
     let world = World::new("password").await;
     let set = async |password: &str| {
         let set = format!("alter role password_user password '{password}'");
-        world.client.batch_execute(&set).await.unwrap();
+        world.run(&set).await;
     };
     let role = "create role password_user login replication; grant all on schema password to password_user;
                 grant all on seats to password_user";
-    world.client.batch_execute(role).await.unwrap();
+    world.run(role).await;
     let rules = SERVER.lock().unwrap().folder().join("data/pg_hba.conf");
     let others = fs::read_to_string(&rules).unwrap();
     fs::write(
@@ -94,11 +91,7 @@ async fn a_changed_password_needs_no_restart() {
         format!("host all password_user all scram-sha-256\n{others}"),
     )
     .unwrap();
-    world
-        .client
-        .batch_execute("select pg_reload_conf()")
-        .await
-        .unwrap();
+    world.run("select pg_reload_conf()").await;
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
@@ -113,11 +106,11 @@ async fn a_changed_password_needs_no_restart() {
     // Waits, because the server reloads its access rules asynchronously.
     while Postgres::connect_with(options.clone()).await.is_ok() {}
     fs::write(&file, "first\n").unwrap();
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     set("second").await;
     let close =
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity where usename = 'password_user'";
-    world.client.batch_execute(close).await.unwrap();
+    world.run(close).await;
     let error = postgres.prepare(transaction(1), take_seat(1)).await.unwrap_err();
     assert!(
         error.to_string().contains("password authentication failed"),
@@ -141,13 +134,13 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
             as $$ begin insert into audit values (current_user); return null; end $$;
         create constraint trigger record after insert on tenant.orders initially deferred
             for each row execute function tenant.record()";
-    world.client.batch_execute(tenant).await.unwrap();
+    world.run(tenant).await;
     let order: &[&str] = &[
         "set local role tenant",
         "set local search_path = tenant",
         "insert into orders values (1)",
     ];
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     // Promises twice, because the second promise reuses the library's cached statement, which is a different
     // code path.
     for number in [1, 2] {
@@ -155,7 +148,7 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
         postgres.commit(transaction(number), redo).await.unwrap();
     }
     let manager = World::new("reserving_tenants").await.reserving().await;
-    let plan = Plan::new([order; 3]).bytes();
+    let plan = Script::of_methods([order; 3]).bytes();
     let redo = yes(&manager, 3, plan.clone()).await;
     manager.commit(transaction(3), redo).await.unwrap();
     yes(&manager, 4, plan).await;
@@ -168,11 +161,7 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
 #[tokio::test]
 async fn a_replication_login_reports_the_error_of_each_host() {
     let world = World::new("no_replication").await;
-    world
-        .client
-        .batch_execute("create role no_replication login")
-        .await
-        .unwrap();
+    world.run("create role no_replication login").await;
     // A socket that is bound but does not listen refuses connections.
     let down = tokio::net::TcpSocket::new_v4().unwrap();
     down.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -192,36 +181,12 @@ async fn a_retry_finds_marks_that_have_moved_to_another_schema() {
     let world = World::new("moved_marks").await;
     let mut options = world.options();
     options.url = options.url.replace("moved_marks", "moved_marks%2Cmarks_home");
-    let postgres = world.start_with(options).await;
+    let postgres = world.preparing_with(options).await;
     commit(&postgres, 1, yes(&postgres, 1, take_seat(1)).await).await;
     let migration = "create schema marks_home; alter table unanimo_marks set schema marks_home";
-    world.client.batch_execute(migration).await.unwrap();
+    world.run(migration).await;
     let reason = no(&postgres, 2, take_seat(2)).await;
     assert!(reason.cause() == unanimo_core::Cause::Busy, "{reason}");
     commit(&postgres, 3, yes(&postgres, 3, take_seat(2)).await).await;
     assert_eq!(world.taken().await, [1, 2]);
-}
-
-#[tokio::test]
-async fn after_a_refused_login_an_operation_takes_a_released_connection() {
-    let world = World::new("released").await;
-    let run = async |sql| world.client.batch_execute(sql).await.unwrap();
-    run("create role released login superuser").await;
-    let mut options = world.options();
-    options.url = options.url.replace("postgres@", "released@");
-    let postgres = world.start_with(options).await;
-    let open = |number| postgres.prepare(transaction(number), take_seat(1));
-    open(0).await.unwrap();
-    run("alter role released nologin").await;
-    // Repeats, because a stall can delay the release beyond the wait.
-    for number in (0..40).step_by(2) {
-        let (opened, aborted) =
-            tokio::join!(biased; open(number + 1), postgres.abort(transaction(number), None));
-        aborted.unwrap();
-        if let Ok(opened) = opened {
-            return assert!(matches!(opened, Preparation::Yes { .. }), "{opened:?}");
-        }
-        open(number + 2).await.unwrap();
-    }
-    panic!("each operation failed with its login");
 }

@@ -20,7 +20,7 @@ async fn sell_fares(world: &World, labels: &str) -> Postgres {
         insert_fare(sql, &class).await.map(|()| Vote::Yes)
     }
     let schema = format!("create type class as enum ({labels}); create table fares (class class)");
-    world.client.batch_execute(&schema).await.unwrap();
+    world.run(&schema).await;
     Postgres::connect_with(world.options())
         .await
         .unwrap()
@@ -30,13 +30,13 @@ async fn sell_fares(world: &World, labels: &str) -> Postgres {
 #[tokio::test]
 async fn a_statement_invalidated_by_a_migration_causes_a_retryable_no() {
     let world = World::new("outdated").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     // The rate limit after this refusal must not delay the recovery.
     no(&postgres, 4, Script::new(&["select 1 / 0"]).bytes()).await;
     let insert = Script::new(&["insert into seats values (1, 'a') returning *"]);
     warm_up(&postgres, insert.bytes()).await;
     let migration = "alter table seats add column note text";
-    world.client.batch_execute(migration).await.unwrap();
+    world.run(migration).await;
     let reason = no(&postgres, 2, insert.bytes()).await;
     assert!(
         reason.starts_with("busy:") && reason.contains("0A000"),
@@ -62,7 +62,7 @@ async fn an_operation_that_hides_its_errors_recovers_from_a_migration() {
         ]);
         warm_up(&postgres, insert.bytes()).await;
         let migration = "alter table seats add column note text";
-        world.client.batch_execute(migration).await.unwrap();
+        world.run(migration).await;
         let outdated = vote(&postgres, 2, insert.bytes()).await;
         assert!(!matches!(outdated, Preparation::Yes { .. }));
         yes(&postgres, 3, insert.bytes()).await;
@@ -82,7 +82,7 @@ async fn a_replaced_enum_causes_one_retryable_no() {
             "alter type class rename to old_class; create type class as enum ('first');
              alter table fares alter class type class using class::text::class; {clean_up}"
         );
-        world.client.batch_execute(&migration).await.unwrap();
+        world.run(&migration).await;
         let reason = no(&postgres, 3, FIRST_CLASS).await;
         assert!(reason.starts_with("busy:"), "{reason}");
         yes(&postgres, 4, FIRST_CLASS).await;
@@ -97,14 +97,14 @@ async fn a_service_that_is_deployed_before_its_new_label_recovers() {
         no(&postgres, number, FIRST_CLASS).await;
     }
     let migration = "alter type class add value 'first'";
-    world.client.batch_execute(migration).await.unwrap();
+    world.run(migration).await;
     yes(&postgres, 3, FIRST_CLASS).await;
 }
 
 #[tokio::test]
 async fn a_type_mismatch_is_final_on_a_new_connection_and_when_repeated() {
     let world = World::new("faulty_types").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     for (number, function, is_busy) in [(1, "a", false), (2, "a", false), (3, "b", true), (4, "b", false)] {
         let reason = no(
             &postgres,

@@ -5,8 +5,7 @@
 //! modules into their root with `use all_drivers::*`. Each program supplies a module `driver`, with its
 //! connection type and the tests' SQL in that driver's style.
 
-// Tests start in alphabetical order, so this folder and its slowest module are named to sort first.
-pub(crate) mod all_rules;
+// Tests start in alphabetical order, so this folder, which has the slowest, is named to sort first.
 pub(crate) mod cancelled_waits;
 pub(crate) mod client_certificates;
 pub(crate) mod cluster;
@@ -14,7 +13,6 @@ pub(crate) mod connection_limit;
 pub(crate) mod dialect;
 pub(crate) mod guards;
 pub(crate) mod holds;
-pub(crate) mod interactive;
 pub(crate) mod interruptions;
 pub(crate) mod like_psql;
 pub(crate) mod logins;
@@ -27,5 +25,4 @@ pub(crate) mod stray_commits;
 pub(crate) mod suite;
 pub(crate) mod support;
 pub(crate) mod tls;
-pub(crate) mod unknown_fields;
 pub(crate) mod unused_records;

@@ -5,10 +5,11 @@ use unanimo_harness::{PgBouncerServer, PortBlock, Proxy, ProxyOptions};
 use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::HoldId;
 
+use crate::dialect::SERVER;
 use crate::driver::Postgres;
 use crate::session_state::check_operations;
 use crate::support::{
-    Plan, Plans, SERVER, Script, TIMEOUT, World, commit, connect, no, take_seat, transaction, vote, yes,
+    Script, Scripts, TIMEOUT, World, commit, connect, no, take_seat, transaction, vote, yes,
 };
 
 /// The setting that puts the test's schema on the `search_path`. PgBouncer refuses the startup option that
@@ -42,7 +43,7 @@ impl Pooler {
             PathSource::ConnectQuery => ("public", format!(" connect_query='set search_path = {name}'")),
         };
         let user = format!("create role {name} superuser login; alter role {name} set search_path = {path}");
-        world.client.batch_execute(&user).await.unwrap();
+        world.run(&user).await;
         let (folder, port) = {
             let server = SERVER.lock().unwrap();
             (server.folder().join(name), server.port())
@@ -91,9 +92,9 @@ async fn each_transaction_may_run_in_another_session() {
     let (_pooler, world) = Pooler::start("pooled", "transaction").await;
     let types = "create type mood as enum ('glad', 'sad'); create type other_mood as enum ('glad', 'sad');
                  create table moods (mood mood)";
-    world.client.batch_execute(types).await.unwrap();
+    world.run(types).await;
     leave_statements(&world).await;
-    let earlier = world.start().await;
+    let earlier = world.preparing().await;
     let operation = |seat: u32| {
         // Types that the driver has to look up.
         let mood = ["mood", "mood::text::other_mood"][seat as usize % 2];
@@ -118,7 +119,7 @@ async fn each_transaction_may_run_in_another_session() {
     earlier.prepare(transaction(30), open).await.unwrap();
     let other = connect(&world.url).await;
     other.batch_execute("begin; create table other ()").await.unwrap();
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     other.batch_execute("commit").await.unwrap();
     assert_eq!(postgres.prepared().await.unwrap().len(), 18);
     for (number, redo) in (3..=20).zip(redo.split_off(2)) {
@@ -136,13 +137,13 @@ async fn each_transaction_may_run_in_another_session() {
 async fn reservations_pass_through_a_pooler() {
     let (_pooler, world) = Pooler::start("pooled_plans", "transaction").await;
     let postgres = Postgres::connect_with(world.options()).await.unwrap();
-    let postgres = postgres.reservation(Plans);
+    let postgres = postgres.reservation(Scripts);
     postgres.prepared().await.unwrap();
     let plan = |seat: u32| {
         let take = format!("insert into seats values ({seat}, 'held')");
         let confirm = format!("update seats set traveller = 'someone' where seat = {seat}");
         let cancel = format!("delete from seats where seat = {seat}");
-        Plan::new([&[&take], &[&confirm], &[&cancel]]).bytes()
+        Script::of_methods([&[&take], &[&confirm], &[&cancel]]).bytes()
     };
     let plans = (1..=8).map(|number| yes(&postgres, number.into(), plan(number)));
     let redo = join_all(plans).await;
@@ -168,7 +169,7 @@ fn url_with_first_host(host: &str, user: &str) -> String {
 async fn a_pooler_is_skipped_if_the_connection_string_also_names_a_server() {
     let (pooler, mut world) = Pooler::start("pooled_beside", "statement").await;
     world.url = url_with_first_host(&pooler.server.address(), "pooled_beside");
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
@@ -181,7 +182,7 @@ async fn the_last_of_two_poolers_may_be_down() {
     let (pooler, mut world) = Pooler::start("pooled_twice", "transaction").await;
     let [first, last] = [pooler.server.address(), pooler.ports.address(0)];
     world.url = format!("postgres://pooled_twice@{first},{last}/postgres?connect_timeout=60");
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let redo = yes(&postgres, 1, take_seat(1)).await;
     commit(&postgres, 1, redo).await;
     assert_eq!(world.taken().await, [1]);
@@ -195,7 +196,7 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
     // Nothing listens on the first host yet.
     let [address, first] = [pooler.server.address(), pooler.ports.address(0)];
     world.url = url_with_first_host(&first, "pooled_later");
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     // The open branch occupies the connection that was opened at the start.
     postgres.prepare(transaction(1), take_seat(1)).await.unwrap();
 
@@ -209,7 +210,7 @@ async fn a_pooler_that_replaces_a_server_is_refused() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operation_may_set_its_search_path_behind_a_pooler() {
     let (_pooler, world) = Pooler::start("pooled_path", "transaction").await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let script = [
         "set local search_path = public",
         "insert into pooled_path.seats values (1, 'a')",
@@ -223,7 +224,7 @@ async fn an_operation_may_set_its_search_path_behind_a_pooler() {
 async fn the_server_refuses_a_commit_behind_a_pooler() {
     let (_pooler, world) = Pooler::start("pooled_commit", "transaction").await;
     let script = Script::new(&["begin", "insert into seats values (1, 'a')", "commit"]);
-    let reason = no(&world.start().await, 1, script.bytes()).await;
+    let reason = no(&world.preparing().await, 1, script.bytes()).await;
     assert!(reason.contains("tried to commit"), "{reason}");
     assert!(world.taken().await.is_empty());
 }
@@ -248,7 +249,7 @@ async fn a_poolers_sessions_keep_their_own_settings_and_get_none_of_a_borrower()
 async fn the_search_path_may_come_from_the_poolers_connect_query() {
     let (ignored, source) = ("extra_float_digits", PathSource::ConnectQuery);
     let (_pooler, world) = Pooler::start_with("pooled_query", "transaction", ignored, source).await;
-    let postgres = world.start().await;
+    let postgres = world.preparing().await;
     let script = [
         "set local search_path = public",
         "insert into pooled_query.seats values (2, 'a')",
@@ -265,12 +266,8 @@ async fn a_cancelled_hold_leaves_no_session_waiting_behind_a_pooler() {
     let (_pooler, world) = Pooler::start("cancelled_holds", "transaction").await;
     let holds = world.reserving().await.holds().await.unwrap();
     let lock = "select pg_advisory_xact_lock(918273)";
-    world
-        .client
-        .batch_execute("select pg_advisory_lock(918273)")
-        .await
-        .unwrap();
-    let plan = Plan::new([&["set local lock_timeout = 0", lock], &[], &[]]).bytes();
+    world.run("select pg_advisory_lock(918273)").await;
+    let plan = Script::of_methods([&["set local lock_timeout = 0", lock], &[], &[]]).bytes();
     let waiting =
         |count| format!("select count(*) = {count} from pg_locks where objid = 918273 and not granted");
     let (hold, one) = (HoldId::new("cart").unwrap(), waiting(1));
@@ -286,7 +283,7 @@ async fn a_cancelled_confirm_ends_behind_a_pooler() {
     let (_pooler, world) = Pooler::start("cancelled_confirm", "transaction").await;
     let manager = world.reserving().await;
     let slow = "select pg_sleep(602)";
-    let redo = yes(&manager, 1, Plan::new([&[], &[slow], &[]]).bytes()).await;
+    let redo = yes(&manager, 1, Script::of_methods([&[], &[slow], &[]]).bytes()).await;
     let until_running = async |count| {
         let query = format!("select count(*) = {count} from pg_stat_activity where query = '{slow}'");
         world.wait_until(&query).await;

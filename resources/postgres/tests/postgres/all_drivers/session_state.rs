@@ -4,7 +4,7 @@ use unanimo_participant::{Preparation, ResourceManager as _};
 use unanimo_postgres::{PostgresOptions, Vote};
 
 use crate::suite::holds::{HOUR, id};
-use crate::support::{Plan, Script, World, commit, no, transaction, vote, yes};
+use crate::support::{Script, World, commit, no, transaction, vote, yes};
 
 /// Fails unless the session is as the library has set it up.
 const CHECK: &str = "do $$ begin
@@ -37,7 +37,7 @@ fn one_connection(world: &World) -> PostgresOptions {
 
 /// Ends operations that litter in each way, except by their own `ROLLBACK`.
 pub(crate) async fn check_operations(world: &World) {
-    let postgres = world.start_with(one_connection(world)).await;
+    let postgres = world.preparing_with(one_connection(world)).await;
     let script =
         |first: &str, last: &str| Script::new(&[&[CHECK, first][..], &LITTER, &[last]].concat()).bytes();
     for number in (0..16).step_by(4) {
@@ -70,7 +70,7 @@ async fn an_operation_leaves_nothing_in_its_session() {
 #[tokio::test]
 async fn an_operation_leaves_nothing_after_its_own_rollback() {
     let world = World::new("littering_late").await;
-    let postgres = world.start_with(one_connection(&world)).await;
+    let postgres = world.preparing_with(one_connection(&world)).await;
     let late = [
         &["rollback", "set default_transaction_read_only = off"][..],
         &LITTER,
@@ -100,7 +100,7 @@ async fn the_methods_of_reservations_and_holds_leave_nothing_in_their_sessions()
         &LITTER,
     ]
     .concat();
-    let plan = Plan::new([&method; 3].map(Vec::as_slice)).bytes();
+    let plan = Script::of_methods([&method; 3].map(Vec::as_slice)).bytes();
     for number in [1, 3] {
         let redo = yes(&manager, number, plan.clone()).await;
         manager.commit(transaction(number), redo).await.unwrap();

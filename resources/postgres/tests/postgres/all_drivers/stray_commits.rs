@@ -8,22 +8,28 @@ use unanimo_postgres::Vote;
 use unanimo_sql::Dialect;
 
 use crate::suite::holds::{HOUR, id, order};
-use crate::support::{Plan, Script, World, journal_of, no, transaction, yes};
+use crate::support::{SELL, Script, World, journal_of, no, operation, transaction, yes};
 
-const SELL: &str = "insert into sold values ('lamp')";
 const REFUSED: &str = "the service tried to commit its SQL transaction";
 
 #[tokio::test]
-async fn the_server_refuses_a_commit_by_confirm_or_cancel() {
-    let world = World::with_stock("stray_decision").await;
+async fn the_server_refuses_a_commit_by_any_method_of_a_reservation() {
+    let world = World::new("stray_decision").await;
     let manager = world.reserving().await;
+    let reason = no(&manager, 9, operation(&["commit"])).await;
+    assert!(reason.contains(REFUSED), "{reason}");
     let scripts: [&[&str]; 3] = [
         &["begin", SELL, "commit"],
         &[SELL, "commit and chain", SELL],
         &["savepoint inner_work", "rollback to inner_work", SELL, "end"],
     ];
     for (number, script) in (1..).zip(scripts) {
-        let redo = yes(&manager, number, Plan::new([&[], script, script]).bytes()).await;
+        let redo = yes(
+            &manager,
+            number,
+            Script::of_methods([&[], script, script]).bytes(),
+        )
+        .await;
         let confirmed = manager.commit(transaction(number), redo).await.map(drop);
         let cancelled = manager.abort(transaction(number), None).await;
         assert_eq!(world.lamps().await, (20, 0), "{script:?}");
@@ -37,12 +43,12 @@ async fn the_server_refuses_a_commit_by_confirm_or_cancel() {
 
 #[tokio::test]
 async fn the_server_refuses_a_commit_by_any_method_of_a_hold() {
-    let world = World::with_stock("stray_hold").await;
+    let world = World::new("stray_hold").await;
     let manager = world.reserving().await;
     let (holds, cart) = (manager.holds().await.unwrap(), id("cart"));
     let script: &[&str] = &[SELL, "commit", "select 1/0"];
     let vote = holds
-        .hold(&cart, Plan::new([script, &[], &[]]).bytes(), HOUR)
+        .hold(&cart, Script::of_methods([script, &[], &[]]).bytes(), HOUR)
         .await
         .unwrap();
     assert!(
@@ -51,7 +57,7 @@ async fn the_server_refuses_a_commit_by_any_method_of_a_hold() {
     );
 
     let vote = holds
-        .hold(&cart, Plan::new([&[], script, script]).bytes(), HOUR)
+        .hold(&cart, Script::of_methods([&[], script, script]).bytes(), HOUR)
         .await;
     assert_eq!(vote.unwrap(), Vote::Yes);
     let released = holds.release(&cart).await.unwrap_err();
@@ -66,13 +72,13 @@ async fn the_server_refuses_a_commit_by_any_method_of_a_hold() {
 #[tokio::test]
 async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
     let (world, stock) = (
-        World::with_stock("stray_operation").await,
-        World::with_stock("stray_reserve").await,
+        World::new("stray_operation").await,
+        World::new("stray_reserve").await,
     );
     let mut options = world.options();
     options.participant = "stray_shared".parse().unwrap();
     options.shares_journal = true;
-    let (postgres, shared) = (world.start().await, world.start_with(options).await);
+    let (postgres, shared) = (world.preparing().await, world.preparing_with(options).await);
     let (journal, manager) = (journal_of(&shared).await, stock.reserving().await);
     let holds = manager.holds().await.unwrap();
     for world in [&world, &stock] {
@@ -80,11 +86,9 @@ async fn nothing_commits_in_or_after_a_helper_with_its_own_transaction() {
     }
     for Ending { statements, .. } in endings(Dialect::Postgres) {
         let script = Script::new(&[&[EFFECT], statements].concat()).ignoring_errors();
-        let mut plan = Plan::new([&[], &[], &[]]);
-        plan.reserve = script.clone();
         no(&postgres, 1, script.bytes()).await;
-        no(&manager, 1, plan.bytes()).await;
-        let held = holds.hold(&id("cart"), plan.bytes(), HOUR).await.unwrap();
+        no(&manager, 1, script.bytes()).await;
+        let held = holds.hold(&id("cart"), script.bytes(), HOUR).await.unwrap();
         assert!(matches!(held, Vote::No { .. }), "{held:?}");
         shared.prepare(transaction(1), script.bytes()).await.unwrap();
         let promised = journal
@@ -108,8 +112,7 @@ async fn a_hold_that_ignores_an_error_is_a_no() {
         .await
         .unwrap();
     for statement in ["commit", "select 1/0"] {
-        let mut plan = Plan::new([&[statement], &[], &[]]);
-        plan.reserve = plan.reserve.ignoring_errors();
+        let plan = Script::new(&[statement]).ignoring_errors();
         let refused = holds.hold(&id("cart"), plan.bytes(), HOUR).await.unwrap();
         assert!(matches!(refused, Vote::No { .. }), "{statement}");
     }

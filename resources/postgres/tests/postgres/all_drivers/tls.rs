@@ -10,8 +10,9 @@ use unanimo_participant::ResourceManager as _;
 use unanimo_postgres::{Driver as _, Roots, Trust};
 use unanimo_sql::postgres::connector::Connector;
 
+use crate::dialect::SERVER;
 use crate::driver::{ACCEPTS_OTHER_NAMES, Driver, Postgres};
-use crate::support::{Plan, Plans, SERVER, TIMEOUT, World, yes};
+use crate::support::{TIMEOUT, World, connect_reserving, plan, yes};
 
 /// The variable that passes the server to a child process with its own system trust store.
 const SERVER_URL: &str = "TLS_SERVER_URL";
@@ -38,18 +39,10 @@ async fn server_certificates_are_verified() {
     let folder = SERVER.lock().unwrap().folder().to_owned();
     for (name, value) in [("ssl_cert_file", "server.crt"), ("ssl_key_file", "server.key")] {
         let set = format!("alter system set {name} = '{}'", folder.join(value).display());
-        world.client.batch_execute(&set).await.unwrap();
+        world.run(&set).await;
     }
-    world
-        .client
-        .batch_execute("alter system set ssl = on")
-        .await
-        .unwrap();
-    world
-        .client
-        .batch_execute("select pg_reload_conf()")
-        .await
-        .unwrap();
+    world.run("alter system set ssl = on").await;
+    world.run("select pg_reload_conf()").await;
     world.wait_until("select current_setting('ssl') = 'on'").await;
 
     let connect = async |host: &str, mode: &str, root: Option<&str>| {
@@ -195,13 +188,9 @@ async fn a_certificate_that_only_libpq_accepts_names_the_remedy() {
             ("ssl", "on"),
         ] {
             let set = format!("alter system set {name} = '{value}'");
-            world.client.batch_execute(&set).await.unwrap();
+            world.run(&set).await;
         }
-        world
-            .client
-            .batch_execute("select pg_reload_conf()")
-            .await
-            .unwrap();
+        world.run("select pg_reload_conf()").await;
         world
             .wait_until(&format!(
                 "select current_setting('ssl_cert_file') = '{certificate}'"
@@ -234,7 +223,7 @@ async fn a_unix_socket_among_other_hosts_needs_no_tls() {
     );
     let connector = Connector::new(&options.url, None, "log").await.unwrap();
     connector.replicate().await.unwrap();
-    let service = Postgres::connect_with(options).await.unwrap().reservation(Plans);
+    let service = connect_reserving(options).await;
     service.prepared().await.unwrap();
-    yes(&service, 1, Plan::new([&[], &[], &[]]).bytes()).await;
+    yes(&service, 1, plan([&[], &[], &[]])).await;
 }

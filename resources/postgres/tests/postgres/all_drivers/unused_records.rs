@@ -21,7 +21,7 @@ impl Service {
     pub(crate) async fn start(world: &World) -> Self {
         let mut options = world.serializable_options();
         options.shares_journal = true;
-        let postgres = world.start_with(options).await;
+        let postgres = world.preparing_with(options).await;
         let journal = journal_of(&postgres).await;
         Self { postgres, journal }
     }
@@ -136,11 +136,7 @@ async fn an_abort_deletes_its_record_before_the_next_generation_begins() {
     let vote = service.promise(1).await;
     assert!(matches!(vote, Promise::Yes(_)), "{vote:?}");
     // A new file of the table begins a generation.
-    world
-        .client
-        .batch_execute("vacuum full unanimo_participants")
-        .await
-        .unwrap();
+    world.run("vacuum full unanimo_participants").await;
     service
         .postgres
         .abort(transaction(1), Some(Bytes::new()))

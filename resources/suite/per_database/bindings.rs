@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use unanimo_participant::{
-    Binding, Bytes, Participant, ParticipantOptions, Preparation, ResourceManager, StartError,
+    Binding, Participant, ParticipantOptions, Preparation, ResourceManager, StartError,
 };
 
-use crate::cluster::Shop;
-use crate::support::{TIMEOUT, World, transaction};
+use crate::dialect::Options;
+use crate::suite::cluster::Shop;
+use crate::suite::support::{
+    TIMEOUT, World, connect_preparing, connect_reserving, patient_options, take_lamp, transaction,
+};
 
 /// Starts a participant once its predecessor has released the folder, and waits for its registration.
-pub(crate) async fn start(
+pub(super) async fn start(
     options: &ParticipantOptions,
     manager: impl ResourceManager + Clone,
 ) -> Result<Participant, StartError> {
@@ -43,21 +46,20 @@ async fn refused(
     error.split('`').nth(1).unwrap().to_owned()
 }
 
-pub(crate) async fn check_bindings<M: ResourceManager + Clone>(
-    name: &str,
-    operation: Bytes,
-    run_sql: impl AsyncFn(&World, &str),
-    connect: impl AsyncFn(&str, &ParticipantOptions) -> M,
-) {
+async fn check_bindings<M: ResourceManager + Clone>(name: &str, connect: impl AsyncFn(Options) -> M) {
     let (world, wrong) = (World::new(name).await, World::new(&format!("{name}_wrong")).await);
     let (production, staging) = (Shop::start().await, Shop::start().await);
     let (own, namesake) = (production.options(name, 1), staging.options(name, 1));
-    let open = async |world: &World| connect(&world.url, &own).await;
+    let open = async |world: &World| {
+        let mut options = patient_options(&world.url, &own);
+        options.idle_timeout = 10 * TIMEOUT;
+        connect(options).await
+    };
 
     // A participant with the same names from another cluster is refused before it kills a session.
     let manager = open(&world).await;
     let participant = start(&own, manager.clone()).await.unwrap();
-    let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(1), operation).await else {
+    let Ok(Preparation::Yes { redo }) = manager.prepare(transaction(1), take_lamp()).await else {
         panic!("the operation has failed");
     };
     let unbind = refused(&namesake, open(&world).await, "belongs to another data folder").await;
@@ -84,20 +86,30 @@ pub(crate) async fn check_bindings<M: ResourceManager + Clone>(
     let stray = open(&wrong).await;
     refused(&own, stray.clone(), "belongs to another database").await;
     assert_eq!(stray.binding_table().unwrap().advance(row).await.unwrap(), None);
-    run_sql(&wrong, "drop table unanimo_bindings").await;
+    wrong.run("drop table unanimo_bindings").await;
     assert_eq!(stray.binding_table().unwrap().advance(row).await.unwrap(), None);
 
     // A backup from before the last start is refused until an operator accepts it.
-    run_sql(&world, "create table dump as select * from unanimo_bindings").await;
+    world
+        .run("create table dump as select * from unanimo_bindings")
+        .await;
     start(&own, open(&world).await).await.unwrap().shutdown().await;
-    run_sql(
-        &world,
-        "truncate unanimo_bindings; insert into unanimo_bindings select * from dump",
-    )
-    .await;
+    world
+        .run("truncate unanimo_bindings; insert into unanimo_bindings select * from dump")
+        .await;
     let accept = refused(&own, open(&world).await, "older than the data folder").await;
     for (sql, options) in [(accept, &own), (unbind, &namesake)] {
-        run_sql(&world, &sql).await;
+        world.run(&sql).await;
         start(options, open(&world).await).await.unwrap().shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_with_prepared_transactions_runs_only_on_its_database() {
+    check_bindings("bound", connect_preparing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_with_reservations_runs_only_on_its_database() {
+    check_bindings("bound_reserving", connect_reserving).await;
 }

@@ -1,11 +1,10 @@
 //! The rules of the protocol, for a service that reserves.
 
-use unanimo_participant::Bytes;
-use unanimo_postgres::{Postgres, Reservations};
 use unanimo_testkit::{OpenError, Operations, Service, Storage};
 
-use crate::all_rules::{Vehicle, test};
-use crate::support::{Plan, Plans};
+use crate::dialect::Manager;
+use crate::suite::all_rules::{Vehicle, test};
+use crate::suite::support::{Scripts, connect_reserving};
 
 /// A service that keeps reserved seats in the table `taken`, and occupied seats in `vehicles`.
 struct ReservationService {
@@ -13,26 +12,13 @@ struct ReservationService {
     shares_journal: bool,
 }
 
-impl ReservationService {
-    fn plan(&self, [reserve, confirm, cancel]: [&str; 3], only_reads: bool) -> Bytes {
-        let plan = Plan {
-            reserve: self.vehicle.script(reserve),
-            confirm: self.vehicle.script(confirm),
-            cancel: self.vehicle.script(cancel),
-            only_reads,
-        };
-        plan.bytes()
-    }
-}
-
 impl Service for ReservationService {
-    type Manager = Reservations<Plans>;
+    type Manager = Manager<Scripts>;
 
     async fn open(&self, _: &Storage) -> Result<Self::Manager, OpenError> {
         let mut options = self.vehicle.options()?;
         options.shares_journal = self.shares_journal;
-        let postgres = Postgres::connect_with(options).await?;
-        Ok(postgres.reservation(Plans))
+        Ok(connect_reserving(options).await)
     }
 
     async fn effects(&self, _: &Self::Manager) -> String {
@@ -45,13 +31,7 @@ impl Service for ReservationService {
             "insert into vehicles values (VEHICLE, 1)",
             "delete from taken where vehicle = VEHICLE",
         ];
-        let sit = self.plan(sit, false);
-        Operations {
-            operation: sit.clone(),
-            rival: sit,
-            refused: Some(self.plan(["insert into taken values (null)", "", ""], false)),
-            read: Some(self.plan(["select * from taken where vehicle = VEHICLE", "", ""], true)),
-        }
+        self.vehicle.operations(sit, true)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use unanimo_core::Vote;
 use unanimo_participant::{Bytes, Cause, ResourceError, ResourceManager as _};
-use unanimo_postgres::{BoxError, Reservation, Vote};
+use unanimo_sql::BoxError;
 
-use crate::driver::{Connection, Postgres};
-use crate::reservations::take_lamp;
-use crate::suite::holds::{HOUR, id, order};
-use crate::support::{Plan, Plans, World, commit, no, take_seat, transaction, yes};
+use super::holds::{HOUR, id, order};
+use super::support::{Script, World, abort, commit, no, take_lamp, transaction, yes};
+use crate::dialect::{Connection, impl_reservation, open};
 
 pub(crate) fn with_fee(operation: &[u8]) -> Bytes {
     let mut operation: Value = serde_json::from_slice(operation).unwrap();
@@ -19,7 +19,7 @@ pub(crate) fn with_fee(operation: &[u8]) -> Bytes {
 #[derive(Deserialize)]
 pub(crate) struct PlanWithFee {
     #[serde(flatten)]
-    plan: Plan,
+    script: Script,
     #[serde(rename = "fee")]
     _fee: u64,
 }
@@ -27,26 +27,26 @@ pub(crate) struct PlanWithFee {
 /// The later version of the service.
 pub(crate) struct PlansWithFees;
 
-impl Reservation<Connection> for PlansWithFees {
+impl_reservation!(PlansWithFees {
     type Operation = PlanWithFee;
 
     async fn reserve(&self, sql: &mut Connection, operation: &PlanWithFee) -> Result<Vote, BoxError> {
-        Plans.reserve(sql, &operation.plan).await
+        operation.script.run(sql, &operation.script.reserve).await
     }
 
     async fn confirm(&self, sql: &mut Connection, operation: &PlanWithFee) -> Result<(), BoxError> {
-        Plans.confirm(sql, &operation.plan).await
+        operation.script.run(sql, &operation.script.confirm).await.map(drop)
     }
 
     async fn cancel(&self, sql: &mut Connection, operation: &PlanWithFee) -> Result<(), BoxError> {
-        Plans.cancel(sql, &operation.plan).await
+        operation.script.run(sql, &operation.script.cancel).await.map(drop)
     }
-}
+});
 
 #[tokio::test]
 async fn an_operation_with_an_unknown_field_is_not_understood() {
-    let world = World::with_stock("unknown_field").await;
-    let prepared = no(&world.start().await, 1, with_fee(&take_seat(1))).await;
+    let world = World::new("unknown_field").await;
+    let prepared = no(&world.preparing().await, 1, with_fee(&take_lamp())).await;
     let manager = world.reserving().await;
     let reserved = no(&manager, 2, with_fee(&take_lamp())).await;
     let holds = manager.holds().await.unwrap();
@@ -65,10 +65,9 @@ async fn an_operation_with_an_unknown_field_is_not_understood() {
 
 #[tokio::test]
 async fn a_promise_with_an_unknown_field_waits_for_a_version_that_knows_it() {
-    let world = World::with_stock("promised_field").await;
+    let world = World::new("promised_field").await;
     let start_later_version = async || {
-        let postgres = Postgres::connect_with(world.options()).await.unwrap();
-        let manager = postgres.reservation(PlansWithFees);
+        let manager = open(world.options()).await.reservation(PlansWithFees);
         manager.prepared().await.unwrap();
         manager
     };
@@ -101,7 +100,7 @@ async fn a_promise_with_an_unknown_field_waits_for_a_version_that_knows_it() {
     let later = start_later_version().await;
     let holds = later.holds().await.unwrap();
     commit(&later, 1, redo.clone()).await;
-    later.abort(transaction(2), Some(redo.clone())).await.unwrap();
+    abort(&later, 2, Some(redo.clone())).await;
     commit(&later, 3, redo).await;
     assert!(holds.release(&id("open")).await.unwrap());
     assert_eq!(world.lamps().await, (18, 2));
