@@ -173,4 +173,3 @@ async fn a_reservation_waits_for_a_backlog_of_decisions() {
     // One decision has the connection, and four may wait.
     assert!(sold >= 15, "{sold}");
 }
-

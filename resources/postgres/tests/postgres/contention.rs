@@ -13,7 +13,9 @@ use crate::dialect::{LONG_SLEEP, sessions_running};
 use crate::driver::Postgres;
 use crate::per_database::contention::{count, counters, deadlock, serve_two};
 use crate::suite::cluster::submit_bytes;
-use crate::support::{TIMEOUT, World, connect_preparing, connect_reserving, patient_options, plan, transaction, yes};
+use crate::support::{
+    TIMEOUT, World, connect_preparing, connect_reserving, patient_options, plan, transaction, yes,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deadlock_is_found_although_holder_and_waiter_are_in_different_processes() {
