@@ -1,54 +1,98 @@
 //! Exhaustive model checking of the protocol for two participants: every order of every step within each
 //! scope.
 //!
-//! The model runs the shipped `Branch::step`, `Transaction::step`, `table::apply` and `participant::Recovery`
-//! on one or two transactions. It covers late and duplicate messages, lost records, processes sharing a
-//! journal, deposed leaders that keep running, and deadlines at any time. In every state R1-R7, R9, R11 and
-//! atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome agrees with the
-//! decision. No node would answer an initiator before its commit has been visible at every member. In every
-//! final state no branch is in doubt, no holds remain, and every member knows each decision. A scope also
-//! fails if it never reaches its expected outcomes.
+//! The model runs the shipped state machines on one or two transactions, with the `driver` and the
+//! `invariants` of the random schedules. It covers late and duplicate messages, lost records, processes
+//! sharing a journal, deposed leaders that keep running, and deadlines at any time. In every state R1-R7, R9,
+//! R11 and atomicity hold, an idempotency key is bound to one transaction, and a query of the outcome agrees
+//! with the decision. No node would answer an initiator before its commit has been visible at every member.
+//! In every final state no branch is in doubt, no holds remain, and every member knows each decision. A scope
+//! also fails if it never reaches its expected outcomes.
 //!
 //! In the scopes named "outputs" every run of an operation has another result or typed refusal, and a
 //! decision must have those of the runs that it rests on (`exhaustive/outputs.rs`).
 //!
 //! Attempts under an idempotency key have a model of their own, `exhaustive/attempts.rs`, and so have the
 //! calls of an interactive transaction, nested or not, `exhaustive/calls.rs`, and the order of locks,
-//! `exhaustive/locks.rs`. Left out are Raft and durations. Cluster time advances only once, and a branch in doubt may inquire at any time.
+//! `exhaustive/locks.rs`. Left out are Raft and durations. Cluster time advances only once, and a branch in
+//! doubt may inquire at any time.
 //!
 //! Without optimisation the scopes are narrower, so that they take seconds. `cargo test -p unanimo-core
-//! --release --test model` explores the wide ones and prints how many states there are.
+//! --release --test model` explores the wide ones, as does `UNANIMO_MODEL_WIDE=1` in any build.
 //! `UNANIMO_MODEL_THREADS` and `UNANIMO_MODEL` (part of a scope's name) choose threads and scopes. With the
-//! feature `mutants`, `UNANIMO_MUTANT=M6` plants that bug and prints the shortest path to a violation.
+//! feature `mutants`, `UNANIMO_MUTANT=M6` plants that bug and prints the transcript of a shortest path to a
+//! violation.
 
 #![allow(clippy::unwrap_used)]
 
+mod coverage;
+mod driver;
 mod exhaustive;
+mod invariants;
 mod selected_mutant;
 
 use std::fmt::Debug;
 use std::hash::Hash;
 use std::io::Write as _;
 use std::num::NonZero;
+use std::sync::Arc;
 use std::time::Instant;
 
 use stateright::{Checker as _, HasDiscoveries, Model};
 use unanimo_core::Output;
 
-use exhaustive::{LeaderChange, MemberVote, Protocol, Scope, StepKind};
+use coverage::{Case, Coverage};
+use exhaustive::{LeaderChange, Protocol, Scope};
+use invariants::VoteKind;
 
 /// The search spends most of its time on allocations of states.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const ANY: &[MemberVote] = &[MemberVote::Yes, MemberVote::ReadOnly, MemberVote::No];
-const YES_OR_NO: &[MemberVote] = &[MemberVote::Yes, MemberVote::No];
+const ANY: &[VoteKind] = &[VoteKind::Yes, VoteKind::ReadOnly, VoteKind::No];
+const YES_OR_NO: &[VoteKind] = &[VoteKind::Yes, VoteKind::No];
 
 /// Whether to explore the wide scopes.
-const WIDE: bool = !cfg!(debug_assertions);
+fn is_wide() -> bool {
+    !cfg!(debug_assertions) || std::env::var_os("UNANIMO_MODEL_WIDE").is_some()
+}
+
+/// The cases that must happen in some wide scope.
+const REQUIRED: &[Case] = &[
+    Case::AbortOvertookPrepare,
+    Case::AbortWhilePromising,
+    Case::AbortWhileWorking,
+    Case::CommitRepeatedByResource,
+    Case::CopyWaits,
+    Case::CrashInDoubt,
+    Case::CrashLostPromise,
+    Case::CrashLostTombstone,
+    Case::DecisionLost,
+    Case::DuplicateAcknowledgement,
+    Case::ExpiredToInitiator,
+    Case::ExpiredToLeader,
+    Case::Forgotten,
+    Case::HoldRefused,
+    Case::InquiryOfClosed,
+    Case::KeptForMember,
+    Case::KeyMismatch,
+    Case::LateAcknowledgement,
+    Case::LateInquiry,
+    Case::Mismatch,
+    Case::OldCopyRefused,
+    Case::PrepareByNewLeader,
+    Case::PrepareInDoubt,
+    Case::PrepareMetTombstone,
+    Case::PrepareMismatch,
+    Case::PromiseMissed,
+    Case::ReadOnlyThenPromised,
+    Case::RenewalOvertaken,
+    Case::Superseded,
+    Case::UnknownAcknowledged,
+];
 
 fn wide_or_narrow(wide: Scope, narrow: Scope) -> Scope {
-    if WIDE { wide } else { narrow }
+    if is_wide() { wide } else { narrow }
 }
 
 fn scopes() -> Vec<Scope> {
@@ -189,7 +233,7 @@ fn scopes() -> Vec<Scope> {
             Scope {
                 instant_sync: true,
                 crashes: 1,
-                answers: &[MemberVote::Yes],
+                answers: &[VoteKind::Yes],
                 ..forgetting
             },
         ),
@@ -260,7 +304,7 @@ fn scopes() -> Vec<Scope> {
             ..named("notices, leader dies")
         },
     ];
-    if WIDE {
+    if is_wide() {
         scopes.push(Scope {
             crashes: 2,
             instant_sync: true,
@@ -324,19 +368,16 @@ fn the_rules_hold_in_every_state() {
     selected_mutant::plant();
     let only = std::env::var("UNANIMO_MODEL").unwrap_or_default();
     let mut states = 0;
-    let mut step_counts = [0; StepKind::ALL.len()];
+    let coverage = Arc::new(Coverage::default());
     for scope in scopes().into_iter().filter(|scope| scope.name.contains(&only)) {
         let (name, began) = (scope.name, Instant::now());
-        let checker = Protocol::new(scope)
+        let checker = Protocol::new(scope, Arc::clone(&coverage))
             .checker()
             .threads(threads())
             .finish_when(HasDiscoveries::AnyFailures)
             .spawn_bfs()
             .join();
         states += checker.unique_state_count();
-        for (index, what) in StepKind::ALL.into_iter().enumerate() {
-            step_counts[index] += checker.model().tally.times(what);
-        }
         print_uncaptured(&format!(
             "model {name}: {} states, {} steps, depth {}, {:.1} s",
             checker.unique_state_count(),
@@ -348,19 +389,8 @@ fn the_rules_hold_in_every_state() {
         for property in checker.model().properties() {
             match discoveries.get(property.name) {
                 Some(path) if property.expectation.discovery_is_failure() => {
-                    let steps: Vec<String> = path
-                        .clone()
-                        .into_actions()
-                        .iter()
-                        .map(|step| format!("{step:?}"))
-                        .collect();
-                    let last = path.last_state();
-                    panic!(
-                        "{name}: {} is broken ({:?}) by\n{}\n{last:#?}",
-                        property.name,
-                        last.facts.broken,
-                        steps.join("\n")
-                    )
+                    let explanation = checker.model().explain(path.clone().into_actions());
+                    panic!("{name}: not always {}: {explanation}", property.name)
                 }
                 None if !property.expectation.discovery_is_failure() => {
                     panic!("{name}: never {}", property.name)
@@ -369,22 +399,13 @@ fn the_rules_hold_in_every_state() {
             }
         }
     }
-    print_uncaptured(&format!("model: {states} states"));
+    let missing = coverage.missing(REQUIRED);
+    print_uncaptured(&format!("model: {states} states, cases not met: {missing:?}"));
     assert!(states > 0, "UNANIMO_MODEL={only} matches no scope");
-    if only.is_empty() {
-        // The narrow scopes do not reach all kinds of steps.
-        let missing: Vec<StepKind> = StepKind::ALL
-            .into_iter()
-            .enumerate()
-            .filter(|(index, _)| step_counts[*index] == 0)
-            .map(|(_, what)| what)
-            .collect();
+    if is_wide() && only.is_empty() {
+        assert!(missing.is_empty(), "not covered by any scope: {missing:?}");
         assert!(
-            !WIDE || missing.is_empty(),
-            "not covered by any scope: {missing:?}"
-        );
-        assert!(
-            !WIDE || states >= 1_000_000,
+            states >= 1_000_000,
             "too few states for an exhaustive check: {states}"
         );
     }

@@ -6,21 +6,63 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod coverage;
+mod driver;
 mod invariants;
 mod schedule;
 mod selected_mutant;
 mod world;
 
-use std::cell::RefCell;
-
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
-use schedule::{Coverage, Schedule, schedules};
+use coverage::{Case, Coverage};
+use schedule::{Schedule, schedules};
 
 /// The number of runs. They take a few seconds with the debug profile.
 const RUNS: u32 = 2000;
 
 const SEED: u64 = 1;
+
+/// The cases that must happen in some run.
+const REQUIRED: &[Case] = &[
+    Case::AbortByDeadline,
+    Case::AbortByNo,
+    Case::AbortByRequest,
+    Case::AbortWhilePromising,
+    Case::AbortWhileWorking,
+    Case::Adopted,
+    Case::AdoptedAndAborted,
+    Case::AdoptedAndCommitted,
+    Case::Commit,
+    Case::CommitRepeatedByResource,
+    Case::CrashBeforeCommittedRecord,
+    Case::CrashInDoubt,
+    Case::CrashKeptUnsyncedRecord,
+    Case::CrashLostPromise,
+    Case::CrashWhileRecovering,
+    Case::DecisionLost,
+    Case::HoldsRestored,
+    Case::InquiryAnsweredAbort,
+    Case::InquiryAnsweredCommit,
+    Case::Joined,
+    Case::JoinExtended,
+    Case::JoinInterrupted,
+    Case::JoinLostInCrash,
+    Case::JoinMetTombstone,
+    Case::JoinPromised,
+    Case::JoinRefusedByVote,
+    Case::JoinReleased,
+    Case::JoinWithoutChanges,
+    Case::Mismatch,
+    Case::NodeCrashWhileDeciding,
+    Case::NodeCrashWhilePreparing,
+    Case::PrepareInDoubt,
+    Case::PrepareMetTombstone,
+    Case::PrepareWhilePreparing,
+    Case::ProposalLost,
+    Case::ReadOnlyVote,
+    Case::TwoLeaders,
+];
 
 fn seed() -> u64 {
     std::env::var("UNANIMO_SEED")
@@ -43,9 +85,9 @@ fn runner(seed: u64) -> TestRunner {
 #[test]
 fn the_rules_hold_in_random_schedules() {
     let seed = seed();
-    let coverage = RefCell::new(Coverage::default());
+    let coverage = Coverage::default();
     let execute = |schedule: Schedule| {
-        let result = schedule.execute(&mut coverage.borrow_mut());
+        let result = schedule.execute(&coverage);
         result.map_err(|broken| TestCaseError::fail(broken.what))
     };
     match runner(seed).run(&schedules(), execute) {
@@ -53,8 +95,7 @@ fn the_rules_hold_in_random_schedules() {
         Err(TestError::Fail(_, smallest)) => panic!("{}", failure_report(seed, &smallest)),
         Err(TestError::Abort(why)) => panic!("seed {seed}: {why}"),
     }
-    println!("{coverage:#?}");
-    let missing = coverage.borrow().missing();
+    let missing = coverage.missing(REQUIRED);
     assert!(
         missing.is_empty(),
         "seed {seed}: not covered by any run: {missing:?}"
@@ -63,7 +104,7 @@ fn the_rules_hold_in_random_schedules() {
 
 /// The minimal failing run as a script and as events.
 fn failure_report(seed: u64, smallest: &Schedule) -> String {
-    match smallest.execute(&mut Coverage::default()) {
+    match smallest.execute(&Coverage::default()) {
         Err(broken) => format!(
             "seed {seed}: {}\n\n{}\n---\n{}",
             broken.what,

@@ -307,6 +307,18 @@ fn only_the_recorded_decision_raises_the_witnesses_of_its_voters() {
 }
 
 #[test]
+fn a_vote_of_a_later_generation_does_not_outdate_its_pending_registration() {
+    let mut table = DecisionTable::new();
+    table.apply(&register(1, "a", witness(2, 20)));
+    let mut proposal = decide(1, Decision::Commit);
+    proposal.witnesses = [(participant(1), witness(3, 25))].into();
+    let recorded = table.apply(&Command::Decide(proposal));
+    assert!(matches!(recorded, CommandResult::Decided(_)), "{recorded:?}");
+    let pending = table.apply(&register(1, "a", witness(3, 22)));
+    assert_eq!(pending, CommandResult::Registered);
+}
+
+#[test]
 fn a_commit_based_on_a_vote_of_an_earlier_generation_is_not_recorded() {
     let mut table = DecisionTable::new();
     table.apply(&register(1, "a", witness(3, 20)));

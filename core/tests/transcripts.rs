@@ -11,12 +11,16 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod coverage;
+mod driver;
+mod invariants;
 mod selected_mutant;
 mod world;
 
 use std::path::PathBuf;
 
-use world::{Action, World};
+use coverage::Coverage;
+use world::World;
 
 /// Three nodes and three participants are enough for every script.
 const NODES: usize = 3;
@@ -52,25 +56,14 @@ fn check(name: &str) {
 }
 
 fn execute(script: &str) -> String {
-    let mut world = World::new(NODES, PARTICIPANTS);
+    let coverage = Coverage::default();
+    let mut world = World::new(NODES, PARTICIPANTS, &coverage);
     for line in script.lines().map(str::trim) {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
+        if !line.is_empty() && !line.starts_with('#') {
+            world.perform(line).unwrap();
         }
-        let action = Action::parse(line).unwrap();
-        assert_eq!(
-            action.to_string(),
-            line,
-            "a command round-trips through parse and print"
-        );
-        world.perform(&action).unwrap();
     }
-    let mut found = String::new();
-    for event in world.events() {
-        found += &event.line(world.names());
-        found.push('\n');
-    }
-    found
+    world.outside.transcript.lines.join("\n") + "\n"
 }
 
 /// One test for each script, and one that finds scripts without a test.

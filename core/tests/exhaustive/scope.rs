@@ -1,6 +1,6 @@
 //! The scope of an exploration.
 
-use super::message::MemberVote;
+use crate::invariants::VoteKind;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderChange {
@@ -21,7 +21,7 @@ pub(crate) struct Scope {
     /// The number of requests that have been submitted at the beginning.
     pub(crate) begun: u8,
     /// The possible answers of resource managers.
-    pub(crate) answers: &'static [MemberVote],
+    pub(crate) answers: &'static [VoteKind],
     /// Whether a resource manager may take longer than the deadline.
     pub(crate) late_votes: bool,
     /// Whether all transactions need the same resource, so that its holder blocks the others.
@@ -71,7 +71,7 @@ impl Scope {
             name,
             requests: &[(0, 0b11)],
             begun: 1,
-            answers: &[MemberVote::Yes],
+            answers: &[VoteKind::Yes],
             late_votes: false,
             contended: false,
             in_turn: false,

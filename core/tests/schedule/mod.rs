@@ -1,17 +1,16 @@
 //! Random schedules: a world, requests, and a list of choices. A choice is a few numbers, which proptest can
-//! shrink. The numbers select an [`Action`] for the current state of the world; an impossible action is
+//! shrink. The numbers select a command for the current state of the world; an impossible command is
 //! skipped.
 
-mod coverage;
 mod healing;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use unanimo_core::TransactionId;
 
-use crate::invariants::Checker;
-use crate::world::{Action, ParticipantState, World, participant};
-
-pub(crate) use coverage::Coverage;
+use crate::coverage::{Case, Coverage};
+use crate::driver::Member;
+use crate::world::{World, transaction};
 
 /// A transaction: one request, or two that share an id by mistake.
 type Requests = Vec<Vec<(usize, String)>>;
@@ -25,7 +24,7 @@ pub(crate) struct Schedule {
     choices: Vec<Choice>,
 }
 
-/// The next action; each number selects an option, modulo the number of options.
+/// The next command; each number selects an option, modulo the number of options.
 #[derive(Clone, Copy, Debug)]
 enum Choice {
     Submit { which: u8, node: u8, blind: bool },
@@ -117,31 +116,31 @@ fn choices() -> impl Strategy<Value = Choice> {
 /// A run that broke a rule, or did not end.
 pub(crate) struct FailedRun {
     pub(crate) what: String,
-    /// The actions, as a script that replays the run.
+    /// The commands that replay the run.
     pub(crate) script: Vec<String>,
     pub(crate) events: Vec<String>,
 }
 
 impl Schedule {
     /// Runs the schedule, checks the rules after every step, and heals the world.
-    pub(crate) fn execute(&self, coverage: &mut Coverage) -> Result<(), FailedRun> {
+    pub(crate) fn execute(&self, coverage: &Coverage) -> Result<(), FailedRun> {
         let mut run = Run {
             schedule: self,
-            world: World::new(self.coordinators, self.participants),
-            checker: Checker::new(),
+            world: World::new(self.coordinators, self.participants, coverage),
+            ids: (1..=self.transactions.len()).map(transaction).collect(),
             script: Vec::new(),
         };
         let found = run.run_and_heal();
-        coverage.count(run.world.events(), run.checker.history());
+        let World { cluster, outside, .. } = run.world;
+        for (id, request) in outside.adopted {
+            let commits = outside.checker.history.commits(&cluster, id, request);
+            coverage.count_if(commits == Some(true), Case::AdoptedAndCommitted);
+            coverage.count_if(commits == Some(false), Case::AdoptedAndAborted);
+        }
         found.map_err(|what| FailedRun {
             what,
-            events: run
-                .world
-                .events()
-                .iter()
-                .map(|event| event.line(run.world.names()))
-                .collect(),
             script: run.script,
+            events: outside.transcript.lines,
         })
     }
 }
@@ -149,203 +148,128 @@ impl Schedule {
 /// A run in progress.
 struct Run<'a> {
     schedule: &'a Schedule,
-    world: World,
-    checker: Checker,
+    world: World<'a>,
+    ids: Vec<TransactionId>,
     script: Vec<String>,
 }
 
 impl Run<'_> {
     fn run_and_heal(&mut self) -> Result<(), String> {
         for choice in &self.schedule.choices {
-            if let Some(action) = self.resolve(*choice) {
-                self.perform(&action)?;
+            if let Some(command) = self.resolve(*choice) {
+                self.perform(command)?;
             }
         }
         self.heal()
     }
 
-    /// Performs the action if it is possible, and checks the rules.
-    fn perform(&mut self, action: &Action) -> Result<(), String> {
-        if self.world.perform(action).is_ok() {
-            self.script.push(action.to_string());
+    /// Performs the command if it is possible, and checks the rules.
+    fn perform(&mut self, command: impl Into<String>) -> Result<(), String> {
+        let command = command.into();
+        if self.world.perform(&command).is_ok() {
+            self.script.push(command);
         }
-        self.checker.check(&self.world)
+        let checked = self.world.outside.checker.check(&self.world.cluster, &self.ids);
+        checked.map_err(|breach| breach.to_string())
     }
 
-    fn node(&self, which: u8) -> usize {
-        usize::from(which) % self.schedule.coordinators + 1
-    }
-
-    fn participant(&self, which: u8) -> usize {
-        usize::from(which) % self.schedule.participants + 1
-    }
-
-    fn transaction(&self, which: u8) -> u64 {
-        (usize::from(which) % self.schedule.transactions.len() + 1) as u64
-    }
-
-    /// Selects one of these lines, if there are any.
-    fn pick(from: &[String], which: u16) -> Option<String> {
-        (!from.is_empty()).then(|| from[usize::from(which) % from.len()].clone())
-    }
-
-    fn resolve(&self, choice: Choice) -> Option<Action> {
+    fn resolve(&self, choice: Choice) -> Option<String> {
+        let (schedule, cluster) = (self.schedule, &self.world.cluster);
+        let c = |which: u8| usize::from(which) % schedule.coordinators + 1;
+        let p = |which: u8| Member(usize::from(which) % schedule.participants + 1);
+        let t = |which: u8| usize::from(which) % schedule.transactions.len() + 1;
+        let requests = |which| &schedule.transactions[t(which) - 1];
+        // An interactive transaction or an abort has the members of the first request. Another choice may
+        // submit the same transaction, as a faulty client would.
+        let members = |which| -> Vec<String> {
+            let first = requests(which)[0].iter();
+            first.map(|(number, _)| format!("p{number}")).collect()
+        };
         Some(match choice {
             Choice::Submit { which, node, blind } => {
-                let transaction = self.transaction(which);
-                let requests = &self.schedule.transactions[transaction as usize - 1];
-                Action::Submit {
-                    node: self.node(node),
-                    transaction,
-                    branches: requests[usize::from(which / 16) % requests.len()].clone(),
-                    blind,
-                }
+                let verb = if blind { "submit-blind" } else { "submit" };
+                let request = pick(requests(which), which / 16)?;
+                format!("{verb} c{} t{} {}", c(node), t(which), branches(&request))
             }
             Choice::Join { which, operation } => {
-                let (transaction, members) = self.interactive(which);
-                let index = usize::from(operation) % members.len();
                 let operations = ["yes", "yes", "yes", "read", "no|yes", "unfit", "idle"];
-                Action::Join {
-                    participant: members[index],
-                    transaction,
-                    operation: operations[usize::from(operation / 8) % operations.len()].to_owned(),
-                }
+                let at = pick(&members(which), operation)?;
+                format!("join {at} t{} {}", t(which), pick(&operations, operation / 8)?)
             }
             Choice::Commit { which, node } => {
-                let (transaction, participants) = self.interactive(which);
-                Action::Commit {
-                    node: self.node(node),
-                    transaction,
-                    participants,
-                }
+                format!("commit c{} t{} {}", c(node), t(which), members(which).join(" "))
             }
-            Choice::Expire { which, transaction } => Action::Expire {
-                participant: self.participant(which),
-                transaction: self.transaction(transaction),
-            },
-            Choice::Step { which } => Action::Do(Self::pick(&self.world.pending(), which)?),
-            Choice::Duplicate { which } => Action::Repeat(Self::pick(&self.messages(), which)?),
-            Choice::Drop { which } => Action::Lose(Self::pick(&self.losable(which), which)?),
-            Choice::CrashParticipant { which, keep } => Action::CrashParticipant {
-                participant: self
-                    .unsynced_participant(which)
-                    .unwrap_or_else(|| self.participant(which)),
-                keep: keep.into(),
-            },
-            Choice::RestartParticipant { which } => Action::RestartParticipant {
-                participant: self.participant(which),
-            },
-            Choice::CrashCoordinator { which } => Action::CrashCoordinator {
-                node: self.proposing_node(which).unwrap_or_else(|| self.node(which)),
-            },
-            Choice::RestartCoordinator { which } => Action::RestartCoordinator {
-                node: self.node(which),
-            },
+            Choice::Expire { which, transaction } => format!("expire {} t{}", p(which), t(transaction)),
+            Choice::Step { which } => format!("do {}", pick(&self.world.pending(), which)?),
+            Choice::Duplicate { which } => format!("repeat {}", pick(&self.world.messages(), which)?),
+            Choice::Drop { which } => format!("lose {}", pick(&self.losable(which), which)?),
+            Choice::CrashParticipant { which, keep } => {
+                let unsynced = cluster
+                    .participants()
+                    .filter(|(_, one)| !one.journal.tail().is_empty());
+                let at = maybe_pick(unsynced.map(|(at, _)| at), which).unwrap_or(p(which));
+                format!("crash {at} keep={keep}")
+            }
+            Choice::RestartParticipant { which } => format!("restart {}", p(which)),
+            Choice::CrashCoordinator { which } => {
+                let proposers = cluster.proposals.iter().filter(|one| cluster.is_running(one.by));
+                let node = maybe_pick(proposers.map(|one| one.by.node), which).unwrap_or(c(which));
+                format!("crash c{node}")
+            }
+            Choice::RestartCoordinator { which } => format!("restart c{}", c(which)),
             Choice::Ask {
                 which,
                 transaction,
                 node,
-            } => self.ask(which, transaction, node)?,
-            Choice::Deadline { transaction, node } => Action::Deadline {
-                node: self.node(node),
-                transaction: self.transaction(transaction),
-            },
+            } => format!("ask {} t{} c{}", p(which), t(transaction), c(node)),
+            Choice::Deadline { transaction, node } => format!("deadline c{} t{}", c(node), t(transaction)),
             Choice::RequestAbort { transaction, node } => {
-                let (transaction, participants) = self.interactive(transaction);
-                Action::RequestAbort {
-                    node: self.node(node),
-                    transaction,
-                    participants,
-                }
+                format!(
+                    "abort c{} t{} {}",
+                    c(node),
+                    t(transaction),
+                    members(transaction).join(" ")
+                )
             }
-            Choice::Resend { transaction, node } => Action::Resend {
-                node: self.node(node),
-                transaction: self.transaction(transaction),
-            },
-            Choice::Read { transaction, node } => Action::Read {
-                node: self.node(node),
-                transaction: self.transaction(transaction),
-            },
-            Choice::TakeOver { node } => Action::TakeOver {
-                node: self.node(node),
-            },
-            Choice::ParticipantClock { which, steps } => Action::SetParticipantClock {
-                participant: self.participant(which),
-                at_ms: u64::from(steps) * 20,
-            },
-            Choice::CoordinatorClock { which, steps } => Action::SetCoordinatorClock {
-                node: self.node(which),
-                at_ms: u64::from(steps) * 20,
-            },
-            Choice::Run => Action::Run,
+            Choice::Resend { transaction, node } => format!("resend c{} t{}", c(node), t(transaction)),
+            Choice::Read { transaction, node } => format!("read c{} t{}", c(node), t(transaction)),
+            Choice::TakeOver { node } => format!("take-over c{}", c(node)),
+            Choice::ParticipantClock { which, steps } => {
+                format!("clock {} {}", p(which), u64::from(steps) * 20)
+            }
+            Choice::CoordinatorClock { which, steps } => {
+                format!("clock c{} {}", c(which), u64::from(steps) * 20)
+            }
+            Choice::Run => "run".to_owned(),
         })
-    }
-
-    /// A transaction to run interactively or to abort, with the members of its first request. Another choice
-    /// may submit the same transaction, as a faulty client would.
-    fn interactive(&self, which: u8) -> (u64, Vec<usize>) {
-        let transaction = self.transaction(which);
-        let members = self.schedule.transactions[transaction as usize - 1][0].iter();
-        (
-            transaction,
-            members.map(|(participant, _)| *participant).collect(),
-        )
-    }
-
-    /// Fires the in-doubt timer of a branch. None if the participant is not serving, or does not know the
-    /// branch.
-    fn ask(&self, which: u8, transaction: u8, node: u8) -> Option<Action> {
-        let number = self.participant(which);
-        let at = self.world.participant(&participant(number));
-        let id = self.transaction(transaction);
-        let known = at.branches.contains_key(&crate::world::transaction(id));
-        (known && at.state == ParticipantState::Serving).then(|| Action::Ask {
-            participant: number,
-            transaction: id,
-            node: self.node(node),
-        })
-    }
-
-    fn messages(&self) -> Vec<String> {
-        let names = self.world.names();
-        self.world
-            .network()
-            .iter()
-            .map(|envelope| envelope.line(names))
-            .collect()
     }
 
     /// The steps that may be lost: either the proposals of crashed leaders (half of the values of `which`) or
     /// the messages in flight.
     fn losable(&self, which: u16) -> Vec<String> {
-        let (messages, proposals) = (self.messages(), self.world.orphaned_proposals());
+        let (messages, proposals) = (self.world.messages(), self.world.orphaned_proposals());
         if messages.is_empty() || (which >= u16::MAX / 2 && !proposals.is_empty()) {
             proposals
         } else {
             messages
         }
     }
+}
 
-    /// Picks a participant with unsynced records to crash, for half of the values of `which`.
-    fn unsynced_participant(&self, which: u8) -> Option<usize> {
-        let numbers = (1..=self.schedule.participants).filter(|number| {
-            let journal = &self.world.participant(&participant(*number)).journal;
-            !journal.tail().is_empty()
-        });
-        Self::maybe_pick(&numbers.collect::<Vec<_>>(), which)
-    }
+/// A request as a script has it: `p1=yes p2=no`.
+fn branches(request: &[(usize, String)]) -> String {
+    let words = request
+        .iter()
+        .map(|(number, operation)| format!("p{number}={operation}"));
+    words.collect::<Vec<_>>().join(" ")
+}
 
-    /// Picks a leader with a proposal in flight to crash, for half of the values of `which`.
-    fn proposing_node(&self, which: u8) -> Option<usize> {
-        let proposals = self.world.raft().pending().iter();
-        let nodes = proposals
-            .map(|proposal| proposal.by)
-            .filter(|node_run| self.world.is_running(*node_run));
-        Self::maybe_pick(&nodes.map(|node_run| node_run.node).collect::<Vec<_>>(), which)
-    }
+/// Selects one of the options, if there are any.
+fn pick<T: Clone>(options: &[T], which: impl Into<usize>) -> Option<T> {
+    (!options.is_empty()).then(|| options[which.into() % options.len()].clone())
+}
 
-    fn maybe_pick(numbers: &[usize], which: u8) -> Option<usize> {
-        let chosen = which >= u8::MAX / 2 && !numbers.is_empty();
-        chosen.then(|| numbers[usize::from(which) % numbers.len()])
-    }
+/// Selects one of the processes whose crash is of most interest, for half of the values of `which`.
+fn maybe_pick<T: Clone>(options: impl Iterator<Item = T>, which: u8) -> Option<T> {
+    pick(&options.collect::<Vec<_>>(), which).filter(|_| which >= u8::MAX / 2)
 }

@@ -1,383 +1,207 @@
-//! Actions of scripts and random schedules. Each prints as the command that replays it, so that the actions
-//! of a failing run are a script.
+//! The commands of scripts. Random schedules use them, too, so a failing run is a script.
+//!
+//! | Command | Meaning |
+//! |---|---|
+//! | `submit c1 t1 p1=yes p2=no` | an initiator submits a request with these [operations](super::answers) |
+//! | `submit-blind c1 t1 p1=yes` | the same, and the leader does not read the table first |
+//! | `submit-keyed c1 t1 order-7 p1=yes` | the same, under an idempotency key |
+//! | `join p1 t1 yes` | the application sends an operation of an interactive transaction |
+//! | `expire p1 t1` | the deadline of joined work passes |
+//! | `commit c1 t1 p1 p2` | the initiator commits an interactive transaction with these members |
+//! | `abort c1 t1 p1 p2` | the initiator requests an abort, and names the members that it knows |
+//! | `outcome c1 t1` | the initiator queries the outcome |
+//! | `deadline c1 t1` | the voting deadline passes |
+//! | `resend c1 t1` | the leader retries its unanswered calls |
+//! | `read c1 t1` | the leader looks the transaction up in the table |
+//! | `take-over c1` | the leader resumes the decided transactions that have not ended |
+//! | `ask p1 t1 c1` | the in-doubt timer fires, and the branch inquires at that node |
+//! | `do c1 → p1 Commit t1` | runs the first [pending](super::pending) step that contains these words |
+//! | `repeat c1 → p1 Commit t1` | the message is delivered, and stays in flight |
+//! | `lose c1 → p1 Commit t1` | the message or proposal is lost |
+//! | `run` | runs pending steps until none is left |
+//! | `hold → p1 Commit` | `run` skips the steps that contain these words |
+//! | `release` | cancels every `hold` |
+//! | `crash c1`, `crash p1`, `crash p1 keep=1` | the process crashes, and `keep` unsynced records survive |
+//! | `restart c1`, `restart p1` | the process starts again |
+//! | `fall-back p1 2` | the disk of a stopped participant becomes an old copy with that many records |
+//! | `register p1 c1 host-a` | the participant registers its start with this address through that node |
+//! | `clock c1 5000`, `clock p1 5000` | sets the wall clock, in milliseconds |
+//! | `tick c1 250` | that many milliseconds pass for a leader, and it advances the cluster time |
+//! | `tick p1 250 c1` | that many pass for a participant, and the branches that are due inquire at that node |
+//! | `watermark p1` | the participant receives the cluster's watermark |
+//! | `forge c1 p1 abort t1` | a message that violates the protocol: `abort`, `commit` or `commit-other` |
 
-use std::fmt;
+use std::time::Duration;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
-    /// `submit c1 t1 p1=yes p2=no`: an initiator submits a request. With `submit-blind`, the leader does not
-    /// read the table first.
-    Submit {
-        node: usize,
-        transaction: u64,
-        branches: Vec<(usize, String)>,
-        blind: bool,
-    },
-    /// `submit-keyed c1 t1 order-7 p1=yes`: as `submit`, under an idempotency key.
-    SubmitWithKey {
-        node: usize,
-        transaction: u64,
-        key: String,
-        branches: Vec<(usize, String)>,
-    },
-    /// `join p1 t1 yes`: the application sends an operation of an interactive transaction.
-    Join {
-        participant: usize,
-        transaction: u64,
-        operation: String,
-    },
-    /// `expire p1 t1`: the deadline of joined work passes.
-    Expire { participant: usize, transaction: u64 },
-    /// `commit c1 t1 p1 p2`: the initiator commits an interactive transaction with these members.
-    Commit {
-        node: usize,
-        transaction: u64,
-        participants: Vec<usize>,
-    },
-    /// `abort c1 t1 p1 p2`: the initiator requests an abort. The members matter only if the node neither runs
-    /// the transaction nor knows its decision.
-    RequestAbort {
-        node: usize,
-        transaction: u64,
-        participants: Vec<usize>,
-    },
-    /// `outcome c1 t1`: the initiator queries the outcome.
-    QueryOutcome { node: usize, transaction: u64 },
-    /// `deadline c1 t1`: the voting deadline passes.
-    Deadline { node: usize, transaction: u64 },
-    /// `resend c1 t1`: retry the unanswered calls.
-    Resend { node: usize, transaction: u64 },
-    /// `read c1 t1`: look the transaction up in the table.
-    Read { node: usize, transaction: u64 },
-    /// `take-over c1`: resume the decided transactions that have not ended.
-    TakeOver { node: usize },
-    /// `ask p1 t1 c1`: the in-doubt timer of the branch fires, and the branch sends an inquiry to that node.
-    Ask {
-        participant: usize,
-        transaction: u64,
-        node: usize,
-    },
-    /// `do c1 → p1 Commit t1`: runs the first pending step whose description contains these words.
-    Do(String),
-    /// `repeat c1 → p1 Commit t1`: the message is delivered, and stays in flight.
-    Repeat(String),
-    /// `lose c1 → p1 Commit t1`: the message or proposal is lost.
-    Lose(String),
-    /// `hold → p1 Commit`: `run` skips steps that contain these words.
-    Hold(String),
-    /// `release`: cancels all `hold` commands.
-    Release,
-    /// `run`: runs pending steps until none is left, except those that a `hold` matches.
-    Run,
-    /// `crash p1` or `crash p1 keep=1`: the participant crashes, and `keep` unsynced records survive.
-    CrashParticipant { participant: usize, keep: usize },
-    /// `restart p1`.
-    RestartParticipant { participant: usize },
-    /// `crash c1`.
-    CrashCoordinator { node: usize },
-    /// `restart c1`.
-    RestartCoordinator { node: usize },
-    /// `clock p1 5000`: sets the participant's wall clock, in milliseconds.
-    SetParticipantClock { participant: usize, at_ms: u64 },
-    /// `clock c1 5000`.
-    SetCoordinatorClock { node: usize, at_ms: u64 },
-    /// `tick c1 250`: that many milliseconds pass for a leader, and it advances the cluster time.
-    TickCoordinator { node: usize, elapsed_ms: u64 },
-    /// `tick p1 250 c1`: that many milliseconds pass for a participant, and the branches that are due inquire
-    /// at that node.
-    TickParticipant {
-        participant: usize,
-        elapsed_ms: u64,
-        node: usize,
-    },
-    /// `watermark p1`: the participant receives the cluster's watermark.
-    SendWatermark { participant: usize },
-    /// `register p1 c1 host-a`: the participant registers this address through that node.
-    Register {
-        participant: usize,
-        node: usize,
-        address: String,
-    },
-    /// `fall-back p1 2`: replaces the disk of a stopped participant with an old copy that has that many
-    /// records.
-    RestoreOldCopy { participant: usize, records: usize },
-    /// `forge c1 p1 commit t1`: a message that violates the protocol.
-    Forge {
-        node: usize,
-        participant: usize,
-        what: ForgedMessage,
-        transaction: u64,
-    },
-}
+use unanimo_core::table::Addresses;
+use unanimo_core::{
+    IdempotencyKey, Limits, Members, Operation, Request, RequestHash, Timestamp, TransactionId,
+};
 
-/// Kinds of forged messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ForgedMessage {
-    /// `commit`: a Commit with the branch's own request hash.
-    Commit,
-    /// `commit-other`: a Commit with a different request hash.
-    CommitOther,
-    /// `abort`.
-    Abort,
-}
+use super::{World, transaction};
+use crate::driver::{Member, Message, ParticipantState, Process, Submission};
 
-impl Action {
-    /// Parses a command of a script.
-    pub(crate) fn parse(line: &str) -> Result<Self, String> {
-        let (verb, rest) = line.split_once(' ').unwrap_or((line, ""));
+impl World<'_> {
+    /// Performs one command. An impossible one returns the reason, and changes no process, message or
+    /// proposal. A malformed one panics.
+    pub(crate) fn perform(&mut self, command: &str) -> Result<(), String> {
+        let (verb, rest) = command.split_once(' ').unwrap_or((command, ""));
         let words: Vec<&str> = rest.split_whitespace().collect();
-        let malformed = || format!("cannot parse the command {line:?}");
-        let number = |index: usize, prefix: char| -> Result<usize, String> {
-            let word = words.get(index).and_then(|word| word.strip_prefix(prefix));
-            word.and_then(|digits| digits.parse().ok()).ok_or_else(malformed)
+        let subject = match verb {
+            "do" | "repeat" | "lose" | "run" | "hold" | "release" => None,
+            _ => Some(process(words[0])),
         };
-        let node = |index| number(index, 'c');
-        let participant = |index| number(index, 'p');
-        let transaction = |index| number(index, 't').map(|number| number as u64);
-        let plain = |index: usize| -> Result<u64, String> {
-            words
-                .get(index)
-                .and_then(|word| word.parse().ok())
-                .ok_or_else(malformed)
-        };
-        let branches = |from: usize| -> Result<Vec<_>, String> {
-            let words = words.iter().skip(from);
-            words
-                .map(|word| parse_branch(word).ok_or_else(malformed))
-                .collect()
-        };
-        let of_coordinator = words.first().is_some_and(|word| word.starts_with('c'));
-        Ok(match verb {
-            "submit" | "submit-blind" => Self::Submit {
-                node: node(0)?,
-                transaction: transaction(1)?,
-                branches: branches(2)?,
-                blind: verb == "submit-blind",
-            },
-            "submit-keyed" => Self::SubmitWithKey {
-                node: node(0)?,
-                transaction: transaction(1)?,
-                key: (*words.get(2).ok_or_else(malformed)?).to_owned(),
-                branches: branches(3)?,
-            },
-            "join" => Self::Join {
-                participant: participant(0)?,
-                transaction: transaction(1)?,
-                operation: (*words.get(2).ok_or_else(malformed)?).to_owned(),
-            },
-            "expire" => Self::Expire {
-                participant: participant(0)?,
-                transaction: transaction(1)?,
-            },
-            "commit" => Self::Commit {
-                node: node(0)?,
-                transaction: transaction(1)?,
-                participants: (2..words.len()).map(participant).collect::<Result<_, _>>()?,
-            },
-            "abort" => Self::RequestAbort {
-                node: node(0)?,
-                transaction: transaction(1)?,
-                participants: (2..words.len()).map(participant).collect::<Result<_, _>>()?,
-            },
-            "outcome" => Self::QueryOutcome {
-                node: node(0)?,
-                transaction: transaction(1)?,
-            },
-            "deadline" => Self::Deadline {
-                node: node(0)?,
-                transaction: transaction(1)?,
-            },
-            "resend" => Self::Resend {
-                node: node(0)?,
-                transaction: transaction(1)?,
-            },
-            "read" => Self::Read {
-                node: node(0)?,
-                transaction: transaction(1)?,
-            },
-            "take-over" => Self::TakeOver { node: node(0)? },
-            "ask" => Self::Ask {
-                participant: participant(0)?,
-                transaction: transaction(1)?,
-                node: node(2)?,
-            },
-            "do" => Self::Do(rest.to_owned()),
-            "repeat" => Self::Repeat(rest.to_owned()),
-            "lose" => Self::Lose(rest.to_owned()),
-            "hold" => Self::Hold(rest.to_owned()),
-            "release" => Self::Release,
-            "run" => Self::Run,
-            "crash" if of_coordinator => Self::CrashCoordinator { node: node(0)? },
-            "crash" => Self::CrashParticipant {
-                participant: participant(0)?,
-                keep: match words.get(1) {
-                    Some(word) => word
-                        .strip_prefix("keep=")
-                        .and_then(|n| n.parse().ok())
-                        .ok_or_else(malformed)?,
-                    None => 0,
-                },
-            },
-            "restart" if of_coordinator => Self::RestartCoordinator { node: node(0)? },
-            "restart" => Self::RestartParticipant {
-                participant: participant(0)?,
-            },
-            "clock" if of_coordinator => Self::SetCoordinatorClock {
-                node: node(0)?,
-                at_ms: plain(1)?,
-            },
-            "clock" => Self::SetParticipantClock {
-                participant: participant(0)?,
-                at_ms: plain(1)?,
-            },
-            "tick" if of_coordinator => Self::TickCoordinator {
-                node: node(0)?,
-                elapsed_ms: plain(1)?,
-            },
-            "tick" => Self::TickParticipant {
-                participant: participant(0)?,
-                elapsed_ms: plain(1)?,
-                node: node(2)?,
-            },
-            "watermark" => Self::SendWatermark {
-                participant: participant(0)?,
-            },
-            "register" => Self::Register {
-                participant: participant(0)?,
-                node: node(1)?,
-                address: (*words.get(2).ok_or_else(malformed)?).to_owned(),
-            },
-            "fall-back" => Self::RestoreOldCopy {
-                participant: participant(0)?,
-                records: plain(1)? as usize,
-            },
-            "forge" => Self::Forge {
-                node: node(0)?,
-                participant: participant(1)?,
-                what: match words.get(2) {
-                    Some(&"commit") => ForgedMessage::Commit,
-                    Some(&"commit-other") => ForgedMessage::CommitOther,
-                    Some(&"abort") => ForgedMessage::Abort,
-                    _ => return Err(malformed()),
-                },
-                transaction: transaction(3)?,
-            },
-            _ => return Err(malformed()),
-        })
+        if let Some(why) = subject.and_then(|subject| self.obstacle(verb, subject)) {
+            return Err(format!("{command}: {why}"));
+        }
+        self.outside.transcript.lines.push(format!("> {command}"));
+        match (subject, verb, &words[..]) {
+            (Some(process), "clock", [_, ms]) => {
+                self.outside
+                    .clocks
+                    .set(process, Timestamp::from_unix_ms(number("", ms) as u64));
+            }
+            (Some(Process::Node(node)), ..) => self.perform_at_node(node, verb, &words[1..]),
+            (Some(Process::Participant(at)), ..) => self.perform_at_participant(at, verb, &words[1..]),
+            (None, "do", [_, ..]) => self.do_oldest(rest)?,
+            (None, "repeat", [_, ..]) => self.repeat(rest)?,
+            (None, "lose", [_, ..]) => self.lose(rest)?,
+            (None, "run", []) => self.run(),
+            (None, "hold", [_, ..]) => self.held.push(rest.to_owned()),
+            (None, "release", []) => self.held.clear(),
+            _ => panic!("malformed command {command:?}"),
+        }
+        Ok(())
     }
-}
 
-fn parse_branch(word: &str) -> Option<(usize, String)> {
-    let (participant, operation) = word.split_once('=')?;
-    Some((participant.strip_prefix('p')?.parse().ok()?, operation.to_owned()))
-}
-
-fn write_branches(f: &mut fmt::Formatter<'_>, branches: &[(usize, String)]) -> fmt::Result {
-    branches
-        .iter()
-        .try_for_each(|(participant, operation)| write!(f, " p{participant}={operation}"))
-}
-
-impl fmt::Display for Action {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Submit {
-                node,
-                transaction,
-                branches,
-                blind,
-            } => {
-                let verb = if *blind { "submit-blind" } else { "submit" };
-                write!(f, "{verb} c{node} t{transaction}")?;
-                write_branches(f, branches)
+    /// Why the state of a process does not allow a command.
+    fn obstacle(&self, verb: &str, subject: Process) -> Option<&'static str> {
+        let (is_up, is_serving) = match subject {
+            Process::Node(node) => (self.cluster.node(node).is_up, true),
+            Process::Participant(at) => {
+                let state = self.cluster.participant(at).state;
+                (
+                    state != ParticipantState::Down,
+                    state == ParticipantState::Serving,
+                )
             }
-            Self::SubmitWithKey {
-                node,
-                transaction,
-                key,
-                branches,
-            } => {
-                write!(f, "submit-keyed c{node} t{transaction} {key}")?;
-                write_branches(f, branches)
-            }
-            Self::Join {
-                participant,
-                transaction,
-                operation,
-            } => write!(f, "join p{participant} t{transaction} {operation}"),
-            Self::Expire {
-                participant,
-                transaction,
-            } => write!(f, "expire p{participant} t{transaction}"),
-            Self::Commit {
-                node,
-                transaction,
-                participants,
-            } => {
-                write!(f, "commit c{node} t{transaction}")?;
-                participants
-                    .iter()
-                    .try_for_each(|participant| write!(f, " p{participant}"))
-            }
-            Self::RequestAbort {
-                node,
-                transaction,
-                participants,
-            } => {
-                write!(f, "abort c{node} t{transaction}")?;
-                participants
-                    .iter()
-                    .try_for_each(|participant| write!(f, " p{participant}"))
-            }
-            Self::QueryOutcome { node, transaction } => write!(f, "outcome c{node} t{transaction}"),
-            Self::Deadline { node, transaction } => write!(f, "deadline c{node} t{transaction}"),
-            Self::Resend { node, transaction } => write!(f, "resend c{node} t{transaction}"),
-            Self::Read { node, transaction } => write!(f, "read c{node} t{transaction}"),
-            Self::TakeOver { node } => write!(f, "take-over c{node}"),
-            Self::Ask {
-                participant,
-                transaction,
-                node,
-            } => write!(f, "ask p{participant} t{transaction} c{node}"),
-            Self::Do(words) => write!(f, "do {words}"),
-            Self::Repeat(words) => write!(f, "repeat {words}"),
-            Self::Lose(words) => write!(f, "lose {words}"),
-            Self::Hold(words) => write!(f, "hold {words}"),
-            Self::Release => f.write_str("release"),
-            Self::Run => f.write_str("run"),
-            Self::CrashParticipant { participant, keep: 0 } => write!(f, "crash p{participant}"),
-            Self::CrashParticipant { participant, keep } => write!(f, "crash p{participant} keep={keep}"),
-            Self::RestartParticipant { participant } => write!(f, "restart p{participant}"),
-            Self::CrashCoordinator { node } => write!(f, "crash c{node}"),
-            Self::RestartCoordinator { node } => write!(f, "restart c{node}"),
-            Self::SetParticipantClock { participant, at_ms } => write!(f, "clock p{participant} {at_ms}"),
-            Self::SetCoordinatorClock { node, at_ms } => write!(f, "clock c{node} {at_ms}"),
-            Self::TickCoordinator { node, elapsed_ms } => write!(f, "tick c{node} {elapsed_ms}"),
-            Self::TickParticipant {
-                participant,
-                elapsed_ms,
-                node,
-            } => write!(f, "tick p{participant} {elapsed_ms} c{node}"),
-            Self::SendWatermark { participant } => write!(f, "watermark p{participant}"),
-            Self::Register {
-                participant,
-                node,
-                address,
-            } => write!(f, "register p{participant} c{node} {address}"),
-            Self::RestoreOldCopy { participant, records } => write!(f, "fall-back p{participant} {records}"),
-            Self::Forge {
-                node,
-                participant,
-                what,
-                transaction,
-            } => {
-                let what = match what {
-                    ForgedMessage::Commit => "commit",
-                    ForgedMessage::CommitOther => "commit-other",
-                    ForgedMessage::Abort => "abort",
-                };
-                write!(f, "forge c{node} p{participant} {what} t{transaction}")
-            }
+        };
+        match verb {
+            "clock" | "forge" => None,
+            "restart" | "fall-back" => is_up.then_some("it is running"),
+            "crash" => (!is_up).then_some("it is down"),
+            _ => (!is_up || !is_serving).then_some("it is not serving"),
         }
     }
+
+    fn perform_at_node(&mut self, node: usize, verb: &str, arguments: &[&str]) {
+        let mut driver = self.driver();
+        match (verb, arguments) {
+            ("submit", [t, branches @ ..]) => {
+                driver.submit(node, id(t), &request(branches), Submission::AtOnce)
+            }
+            ("submit-blind", [t, branches @ ..]) => {
+                driver.submit(node, id(t), &request(branches), Submission::Blind)
+            }
+            ("submit-keyed", [t, key, branches @ ..]) => {
+                driver.submit_with_key(
+                    node,
+                    id(t),
+                    &IdempotencyKey::new(key).unwrap(),
+                    &request(branches),
+                );
+            }
+            ("commit", [t, named @ ..]) => driver.commit(node, id(t), &members(named)),
+            ("abort", [t, named @ ..]) => driver.request_abort(node, id(t), &members(named)),
+            ("outcome", [t]) => driver.query_outcome(node, id(t)),
+            ("deadline", [t]) => driver.fire_deadline(node, id(t)),
+            ("resend", [t]) => driver.resend(node, id(t)),
+            ("read", [t]) => driver.read(node, id(t)),
+            ("take-over", []) => driver.take_over(node),
+            ("crash", []) => driver.crash_node(node),
+            ("restart", []) => driver.restart_node(node),
+            ("tick", [ms]) => self.tick_node(node, milliseconds(ms)),
+            ("forge", [to, what, t]) => self.forge(node, member(to), what, id(t)),
+            _ => panic!("malformed command for a node: {verb} {arguments:?}"),
+        }
+    }
+
+    fn perform_at_participant(&mut self, at: Member, verb: &str, arguments: &[&str]) {
+        let mut driver = self.driver();
+        match (verb, arguments) {
+            ("join", [t, text]) => driver.join(at, id(t), operation(text)),
+            ("expire", [t]) => driver.expire(at, id(t)),
+            ("ask", [t, node]) => driver.ask(at, id(t), number("c", node)),
+            ("crash", []) => driver.crash_participant(at, 0),
+            ("crash", [keep]) => driver.crash_participant(at, number("keep=", keep)),
+            ("restart", []) => driver.restart_participant(at, 0),
+            ("fall-back", [records]) => driver.restore_old_copy(at, number("", records)),
+            ("register", [node, address]) => {
+                driver.cluster.participant_mut(at).addresses = Addresses::One((*address).to_owned());
+                driver.register(at, number("c", node), driver.cluster.participant(at).start);
+            }
+            ("tick", [ms, node]) => self.tick_participant(at, milliseconds(ms), number("c", node)),
+            ("watermark", []) => driver.receive_watermark(at),
+            _ => panic!("malformed command for a participant: {verb} {arguments:?}"),
+        }
+    }
+
+    fn forge(&mut self, node: usize, to: Member, what: &str, id: TransactionId) {
+        let own = self
+            .cluster
+            .participant(to)
+            .request_hash(id)
+            .unwrap_or(RequestHash::NONE);
+        let message = match what {
+            "abort" => Message::Abort { request_hash: own },
+            "commit" => Message::Commit { request_hash: own },
+            "commit-other" => Message::Commit {
+                request_hash: RequestHash::NONE,
+            },
+            _ => panic!("cannot forge {what:?}"),
+        };
+        let from = self.cluster.node(node).run;
+        self.driver().send(from, to, id, message);
+    }
+}
+
+fn number(prefix: &str, word: &str) -> usize {
+    let number = word.strip_prefix(prefix).and_then(|digits| digits.parse().ok());
+    number.unwrap_or_else(|| panic!("{word:?} is not like {prefix}1"))
+}
+
+fn process(word: &str) -> Process {
+    match word.starts_with('c') {
+        true => Process::Node(number("c", word)),
+        false => Process::Participant(member(word)),
+    }
+}
+
+fn member(word: &str) -> Member {
+    Member(number("p", word))
+}
+
+fn members(words: &[&str]) -> Members {
+    words.iter().map(|word| member(word).id().clone()).collect()
+}
+
+fn id(word: &str) -> TransactionId {
+    transaction(number("t", word))
+}
+
+fn milliseconds(word: &str) -> Duration {
+    Duration::from_millis(number("", word) as u64)
+}
+
+fn operation(text: &str) -> Operation {
+    Operation::new(text.to_owned())
+}
+
+/// The request with branches such as `p1=yes`.
+fn request(words: &[&str]) -> Request {
+    let branches = words.iter().map(|word| {
+        let (at, text) = word.split_once('=').expect("a branch is like p1=yes");
+        (member(at).id().clone(), operation(text))
+    });
+    Request::new(branches, Limits::default()).unwrap()
 }

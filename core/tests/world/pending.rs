@@ -1,105 +1,83 @@
 //! Possible next steps: delivery of messages, work of resource managers, syncs, proposals. A script selects a
 //! step by a substring of its description.
 
-use unanimo_core::ParticipantId;
-
 use super::World;
-use super::event::{Event, command_line};
-use super::message::{Address, Envelope};
-use super::participant::ParticipantState;
+use crate::driver::{Member, name};
 
 /// A pending step. `run` prefers the variants in this order: messages first, proposals last. Messages,
 /// proposals and the work of one participant are each ordered oldest first.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Message(usize),
-    Work(ParticipantId, usize),
-    Sync(ParticipantId),
+    Work(Member, usize),
+    Sync(Member),
     Proposal(usize),
 }
 
-impl World {
+impl World<'_> {
     /// The descriptions of the pending steps, which scripts match against.
     pub(crate) fn pending(&self) -> Vec<String> {
-        self.steps().iter().map(|step| self.describe(step)).collect()
+        self.descriptions(|_| true)
+    }
+
+    pub(crate) fn messages(&self) -> Vec<String> {
+        self.descriptions(|step| matches!(step, Step::Message(_)))
     }
 
     /// The proposals whose leader has crashed. Only these may be lost.
     pub(crate) fn orphaned_proposals(&self) -> Vec<String> {
-        let pending = self.raft.pending().iter().enumerate();
-        let orphaned = pending.filter(|(_, proposal)| !self.is_running(proposal.by));
-        orphaned
-            .map(|(index, _)| self.describe(&Step::Proposal(index)))
+        self.descriptions(|step| matches!(*step, Step::Proposal(index) if self.is_orphaned(index)))
+    }
+
+    fn is_orphaned(&self, proposal: usize) -> bool {
+        !self.cluster.is_running(self.cluster.proposals[proposal].by)
+    }
+
+    fn descriptions(&self, is_wanted: impl FnMut(&Step) -> bool) -> Vec<String> {
+        self.steps()
+            .filter(is_wanted)
+            .map(|step| self.describe(step))
             .collect()
     }
 
-    /// Executes the pending steps that are not held, until none is left.
-    pub(crate) fn run(&mut self) {
-        let free = |world: &Self, step: &Step| {
-            let text = world.describe(step);
-            !world.held.iter().any(|words| text.contains(words))
-        };
-        while let Some(step) = self.steps().into_iter().find(|step| free(self, step)) {
-            self.run_step(step);
-        }
+    fn steps(&self) -> impl Iterator<Item = Step> {
+        let messages = (0..self.outside.network.len()).map(Step::Message);
+        let work = self.cluster.participants().flat_map(|(at, participant)| {
+            (0..participant.resource.working.len()).map(move |index| Step::Work(at, index))
+        });
+        let unsynced = self
+            .cluster
+            .participants()
+            .filter(|(_, participant)| !participant.journal.tail().is_empty());
+        let proposals = (0..self.cluster.proposals.len()).map(Step::Proposal);
+        messages
+            .chain(work)
+            .chain(unsynced.map(|(at, _)| Step::Sync(at)))
+            .chain(proposals)
     }
 
-    fn steps(&self) -> Vec<Step> {
-        let mut steps: Vec<Step> = (0..self.network.len()).map(Step::Message).collect();
-        for (id, participant) in &self.participants {
-            let working = participant.resource.working().len();
-            steps.extend((0..working).map(|index| Step::Work(id.clone(), index)));
-        }
-        for (id, participant) in &self.participants {
-            if !participant.journal.tail().is_empty() {
-                steps.push(Step::Sync(id.clone()));
-            }
-        }
-        steps.extend((0..self.raft.pending().len()).map(Step::Proposal));
-        steps
-    }
-
-    fn describe(&self, step: &Step) -> String {
+    fn describe(&self, step: Step) -> String {
+        let transcript = &self.outside.transcript;
         match step {
-            Step::Message(index) => self.network[*index].line(&self.names),
-            Step::Work(id, index) => format!("{id} rm {}", self.participant(id).resource.working()[*index]),
-            Step::Sync(id) => format!("{id} sync"),
+            Step::Message(index) => transcript.envelope(&self.outside.network[index]),
+            Step::Work(at, index) => {
+                let (id, work) = &self.cluster.participant(at).resource.working[index];
+                format!("{at} rm {work} {}", name(*id))
+            }
+            Step::Sync(at) => format!("{at} sync"),
             Step::Proposal(index) => {
-                let proposal = &self.raft.pending()[*index];
+                let proposal = &self.cluster.proposals[index];
                 format!(
                     "table {} of {}",
-                    command_line(&proposal.command, &self.names),
+                    transcript.command(&proposal.command),
                     proposal.by
                 )
             }
         }
     }
 
-    fn run_step(&mut self, step: Step) {
-        match step {
-            Step::Message(index) => {
-                let envelope = self.network.remove(index);
-                self.deliver(envelope);
-            }
-            Step::Work(id, index) => self.finish_work(&id, index),
-            Step::Sync(id) => self.sync(&id),
-            Step::Proposal(index) => {
-                let (proposal, applied) = self.raft.apply(index);
-                self.record_event(Event::Applied {
-                    by: proposal.by,
-                    command: proposal.command.clone(),
-                    applied: applied.clone(),
-                });
-                self.receive_result(proposal.by, &proposal.command, applied);
-            }
-        }
-    }
-
     fn find(&self, words: &str) -> Result<Step, String> {
-        let step = self
-            .steps()
-            .into_iter()
-            .find(|step| self.describe(step).contains(words));
+        let step = self.steps().find(|step| self.describe(*step).contains(words));
         step.ok_or_else(|| {
             format!(
                 "nothing pending contains {words:?}; pending are {:#?}",
@@ -108,67 +86,64 @@ impl World {
         })
     }
 
+    fn run_step(&mut self, step: Step) {
+        match step {
+            Step::Message(index) => {
+                let envelope = self.outside.network.remove(index);
+                self.driver().deliver(&envelope);
+            }
+            Step::Work(at, index) => {
+                let (id, work) = &self.cluster.participant(at).resource.working[index];
+                let answer = self.answers.next(at, *id, work);
+                self.driver().finish_work(at, index, answer);
+            }
+            Step::Sync(at) => self.driver().sync(at),
+            Step::Proposal(index) => self.driver().apply(index),
+        }
+    }
+
+    /// Executes the pending steps that are not held, until none is left.
+    pub(super) fn run(&mut self) {
+        while let Some(step) = self.first_free_step() {
+            self.run_step(step);
+        }
+    }
+
+    fn first_free_step(&self) -> Option<Step> {
+        let is_held = |step| self.held.iter().any(|words| self.describe(step).contains(words));
+        self.steps().find(|step| !is_held(*step))
+    }
+
     /// Runs the first pending step whose description contains these words.
     pub(super) fn do_oldest(&mut self, words: &str) -> Result<(), String> {
-        let step = self.find(words)?;
-        self.run_step(step);
+        self.run_step(self.find(words)?);
         Ok(())
     }
 
     /// Delivers a duplicate: the message stays in flight.
     pub(super) fn repeat(&mut self, words: &str) -> Result<(), String> {
-        match self.find(words)? {
-            Step::Message(index) => {
-                let envelope = self.network[index].clone();
-                self.deliver(envelope);
-                Ok(())
-            }
-            Step::Work(..) | Step::Sync(_) | Step::Proposal(_) => {
-                Err("only messages are repeated".to_owned())
-            }
-        }
+        let Step::Message(index) = self.find(words)? else {
+            return Err("only messages are repeated".to_owned());
+        };
+        let envelope = self.outside.network[index].clone();
+        self.driver().deliver(&envelope);
+        Ok(())
     }
 
     /// Loses a message, or the proposal of a crashed leader.
     pub(super) fn lose(&mut self, words: &str) -> Result<(), String> {
         match self.find(words)? {
-            Step::Message(index) => {
-                let envelope = self.network.remove(index);
-                self.record_event(Event::Lost(envelope));
-                Ok(())
+            step @ Step::Message(index) => {
+                let message = self.describe(step);
+                self.outside.network.remove(index);
+                self.driver().remark(format_args!("network loses {message}"));
             }
-            Step::Proposal(index) if !self.is_running(self.raft.pending()[index].by) => {
-                let proposal = self.raft.lose(index);
-                self.record_event(Event::ProposalLost {
-                    by: proposal.by,
-                    command: proposal.command,
-                });
-                Ok(())
+            Step::Proposal(index) if self.is_orphaned(index) => self.driver().lose_proposal(index),
+            Step::Proposal(_) => {
+                return Err("a proposal is lost only with the leader that made it".to_owned());
             }
-            Step::Proposal(_) => Err("a proposal is lost only with the leader that made it".to_owned()),
-            Step::Work(..) | Step::Sync(_) => Err("only messages and proposals are lost".to_owned()),
+            Step::Work(..) | Step::Sync(_) => return Err("only messages and proposals are lost".to_owned()),
         }
-    }
-
-    fn deliver(&mut self, envelope: Envelope) {
-        let undeliverable = match &envelope.to {
-            Address::Coordinator(node_run) if !self.is_running(*node_run) => {
-                Some("that run of the node has ended")
-            }
-            Address::Coordinator(_) => None,
-            Address::Participant(id) => match self.participant(id).state {
-                ParticipantState::Serving => None,
-                ParticipantState::Recovering => Some("it is recovering"),
-                ParticipantState::Down => Some("it is down"),
-            },
-        };
-        if let Some(why) = undeliverable {
-            return self.record_event(Event::Undeliverable(envelope, why));
-        }
-        self.record_event(Event::Delivered(envelope.clone()));
-        match envelope.to.clone() {
-            Address::Coordinator(node_run) => self.deliver_to_coordinator(node_run.node, envelope),
-            Address::Participant(id) => self.deliver_to_participant(id, envelope),
-        }
+        Ok(())
     }
 }

@@ -1,93 +1,105 @@
-//! Steps that depend on elapsed time: cluster time (R8), the watermark at a participant (R7), and inquiries
-//! of branches in doubt (R5).
+//! Clocks, and the steps that depend on elapsed time: cluster time (R8), and the inquiries of branches in
+//! doubt (R5). The model has no durations, so these are no part of the driver.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use unanimo_core::coordinator::WallClocks;
-use unanimo_core::participant::{Admission, Watermark};
+use unanimo_core::coordinator::{ClusterClock, WallClocks};
+use unanimo_core::participant::InquirySchedule;
 use unanimo_core::table::{Command, View as _};
-use unanimo_core::{BranchInput, ParticipantId, TransactionId};
+use unanimo_core::{BranchPhase, Timestamp};
 
 use super::World;
-use super::message::{Address, Message};
-use super::names::transaction_name;
+use crate::driver::{BranchEvent, Event, Member, Process};
 
 /// The retention window of the cluster.
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// Time in doubt before the first inquiry, and between two inquiries.
-pub(super) const INQUIRY_AFTER: Duration = Duration::from_millis(500);
+const INQUIRY_AFTER: Duration = Duration::from_millis(500);
 
-impl World {
+/// All clocks begin at zero.
+#[derive(Debug, Default)]
+pub(super) struct Clocks {
+    wall: BTreeMap<Process, Timestamp>,
+    /// The monotonic clock of each node, with what it knows of cluster time.
+    nodes: BTreeMap<usize, (Duration, ClusterClock)>,
+    /// The monotonic clock of each participant, with its branches in doubt.
+    participants: BTreeMap<Member, (Duration, InquirySchedule)>,
+}
+
+impl Clocks {
+    pub(super) fn now(&self, process: Process) -> Timestamp {
+        self.wall.get(&process).copied().unwrap_or_default()
+    }
+
+    pub(super) fn set(&mut self, process: Process, now: Timestamp) {
+        self.wall.insert(process, now);
+    }
+
+    pub(super) fn observe(&mut self, event: &Event<'_>) {
+        match *event {
+            Event::Branch(at, id, ref event) => {
+                let now = self.now(Process::Participant(at));
+                let (uptime, in_doubt) = self.participant(at);
+                match event {
+                    BranchEvent::Moved {
+                        to: BranchPhase::Prepared(_),
+                        ..
+                    } => in_doubt.note_prepared(id, now, *uptime),
+                    BranchEvent::Moved {
+                        from: BranchPhase::Prepared(_),
+                        ..
+                    } => in_doubt.note_resolved(id),
+                    BranchEvent::HoldsRestored => in_doubt.note_recovered(id, now, *uptime),
+                    _ => {}
+                }
+            }
+            Event::NodeCrashed(at) => drop(self.nodes.remove(&at.node)),
+            Event::ParticipantCrashed { at, .. } => drop(self.participants.remove(&at)),
+            _ => {}
+        }
+    }
+
+    fn participant(&mut self, at: Member) -> &mut (Duration, InquirySchedule) {
+        let started = (Duration::ZERO, InquirySchedule::new(INQUIRY_AFTER));
+        self.participants.entry(at).or_insert(started)
+    }
+}
+
+impl World<'_> {
     /// Advances a leader's monotonic clock. The leader reads the wall clocks of the nodes that are up, and
     /// advances the cluster time.
-    pub(crate) fn tick_coordinator(&mut self, node: usize, elapsed: Duration) {
+    pub(super) fn tick_node(&mut self, node: usize, elapsed: Duration) {
+        let (clocks, at) = (&mut self.outside.clocks, self.cluster.node(node).run);
         let others = self
-            .coordinators
-            .iter()
-            .filter(|other| other.up && other.node_run.node != node);
-        let clocks = WallClocks {
-            own: self.coordinator(node).now,
-            others: others.map(|other| other.now).collect(),
-            voters: self.coordinators.len(),
+            .cluster
+            .nodes()
+            .filter(|other| other.is_up && other.run != at);
+        let wall_clocks = WallClocks {
+            own: clocks.now(Process::Node(node)),
+            others: others
+                .map(|other| clocks.now(Process::Node(other.run.node)))
+                .collect(),
+            voters: self.cluster.nodes().count(),
         };
-        let (Ok(known), Ok(settings)) = (self.raft.table().horizon(), self.raft.table().settings());
-        let leader = self.coordinator_mut(node);
-        leader.uptime += elapsed;
-        let at = leader.node_run;
-        match leader
-            .cluster_clock
-            .next_horizon(&clocks, known, (settings, WINDOW), leader.uptime)
-        {
-            Some(horizon) => self.propose(at, Command::Advance(horizon)),
-            None => self.remark(format!("{at} lacks the clocks of a majority")),
+        let (Ok(known), Ok(settings)) = (self.cluster.table.horizon(), self.cluster.table.settings());
+        let (uptime, cluster_clock) = clocks.nodes.entry(node).or_default();
+        *uptime += elapsed;
+        match cluster_clock.next_horizon(&wall_clocks, known, (settings, WINDOW), *uptime) {
+            Some(horizon) => self.driver().propose(node, Command::Advance(horizon)),
+            None => self
+                .driver()
+                .remark(format_args!("{at} lacks the clocks of a majority")),
         }
     }
 
     /// Advances a participant's monotonic clock. The branches that are due inquire at this node.
-    pub(crate) fn tick_participant(&mut self, at: &ParticipantId, elapsed: Duration, node: usize) {
-        let participant = self.participant_mut(at);
-        participant.uptime += elapsed;
-        for id in participant.in_doubt.take_due(participant.uptime, INQUIRY_AFTER) {
-            self.ask(at, id, node);
+    pub(super) fn tick_participant(&mut self, at: Member, elapsed: Duration, node: usize) {
+        let (uptime, in_doubt) = self.outside.clocks.participant(at);
+        *uptime += elapsed;
+        for id in in_doubt.take_due(*uptime, INQUIRY_AFTER) {
+            self.driver().ask(at, id, node);
         }
-    }
-
-    /// A participant receives the watermark of the cluster.
-    pub(crate) fn send_watermark(&mut self, at: &ParticipantId) {
-        let Ok(horizon) = self.raft.table().horizon();
-        let participant = self.participant_mut(at);
-        let raise = participant
-            .watermark
-            .raise(horizon.known_watermark(), participant.now);
-        self.remark(format!("{at} receives the watermark: {raise:?}"));
-    }
-
-    /// Applies the watermark to a coordinator's message. Returns whether the message reaches its branch. In
-    /// scripts, participants never forget a branch, so they have no durable watermark.
-    pub(super) fn admit(
-        &mut self,
-        at: &ParticipantId,
-        from: &Address,
-        id: TransactionId,
-        input: &BranchInput,
-    ) -> bool {
-        let participant = self.participant(at);
-        if participant.branches.contains_key(&id) {
-            return true;
-        }
-        match participant
-            .watermark
-            .admit(id, input, participant.now, Watermark::default)
-        {
-            Admission::Step => return true,
-            Admission::Acknowledge => {
-                self.reply(at, from.clone(), id, Message::Acknowledged { witness: None })
-            }
-            refusal @ (Admission::Expired | Admission::Premature) => {
-                self.remark(format!("{at} refuses {}: {refusal:?}", transaction_name(id)));
-            }
-        }
-        false
     }
 }
