@@ -53,7 +53,7 @@ enum Command {
     /// their effects with the messages.
     Messages(messages::Arguments),
     /// Follow the operators' manual on real processes under load, from one version to another, and audit the
-    /// transfers: see .ci/runbook.
+    /// transfers: see `.ci/long runbook`.
     Runbook(runbook::Arguments),
     /// List workloads and faults, and what this machine supports.
     List,
