@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod selected_mutant;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -665,6 +667,7 @@ fn forget(transaction: TransactionId) -> Command {
 #[test]
 fn the_retention_window_of_a_decision_counts_from_its_record_and_not_from_its_id() {
     const WINDOW: Duration = Duration::from_secs(100);
+    selected_mutant::plant();
     let whole = retained_for(WINDOW).as_secs() + 1;
     for decision in [Decision::Commit, Decision::Abort(AbortReason::Requested)] {
         let mut table = applied(&DecisionTable::new(), &[settings(WINDOW), advance(1000, WINDOW)]);
