@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 fn bench(data: &Path, arguments: &[&str]) -> Output {
     // Two closed loops at a time: each takes all processors, and more would starve their leaders into
-    // elections. The other loads mostly wait.
+    // elections. The open loops mostly wait.
     static SLOTS: [Mutex<()>; 2] = [Mutex::new(()), Mutex::new(())];
     static RUNS: AtomicUsize = AtomicUsize::new(0);
-    let waits = ["overload", "dead-participant", "delay"]
-        .iter()
-        .any(|load| arguments.contains(load));
+    let waits = arguments.contains(&"overload") || arguments.contains(&"dead-participant");
     let _slot = (!waits).then(|| SLOTS[RUNS.fetch_add(1, Ordering::Relaxed) % SLOTS.len()].lock());
     Command::new(env!("CARGO_BIN_EXE_bench"))
         .arg("--data")
