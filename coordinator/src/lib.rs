@@ -87,3 +87,4 @@ pub use node::{DevError, DevNode, IncomingConnections, Parts, RunError, run, run
 pub use page::{LocalPage, PageError};
 pub use process::SpanExport;
 pub use raft::{DiskExecutor, NodeId, StartError};
+pub use unanimo_program::{runtime, until_terminated};
