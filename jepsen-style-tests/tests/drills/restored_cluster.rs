@@ -29,7 +29,7 @@ type Transfers = BTreeMap<TransactionId, Transfer>;
 #[tokio::test(flavor = "multi_thread")]
 async fn transfers_stay_atomic_and_committed_when_the_cluster_is_restored() {
     let folder = TempDir::new().unwrap();
-    let mut cluster = start(folder.path(), 2).await;
+    let mut cluster = start(folder.path(), 2, toml::Table::new()).await;
     let observer = cluster.observer().unwrap();
     let backup = back_up(&mut cluster, &observer, folder.path()).await;
     let client = cluster.client().unwrap();

@@ -24,7 +24,13 @@ const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_aborts_no_transfer() {
     let folder = TempDir::new().unwrap();
-    let mut cluster = start(folder.path(), 3).await;
+    // A stalled machine must cause no election: a new leader aborts what a member has not received yet.
+    let settings = toml::toml! {
+        [raft]
+        election_min_ms = 12000
+        election_max_ms = 15000
+    };
+    let mut cluster = start(folder.path(), 3, settings).await;
     let banks = BankName::ALL.map(|bank| cluster.processes_of(bank)).concat();
     for process in &banks {
         until_ready(&mut cluster, *process).await;

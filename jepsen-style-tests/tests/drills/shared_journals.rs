@@ -16,14 +16,15 @@ use crate::PROGRAM;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Starts the coordinators, and this many processes for each bank.
-pub(crate) async fn start(folder: &Path, processes: u16) -> BankCluster {
+/// Starts the coordinators with these settings, and this many processes for each bank.
+pub(crate) async fn start(folder: &Path, processes: u16, node_settings: toml::Table) -> BankCluster {
     let north = Database::of_bank(BankName::North, DatabaseProduct::Postgres, folder);
     let south = Database::of_bank(BankName::South, Flavor::under_test().into(), folder);
     let (north, south) = tokio::try_join!(north, south).unwrap();
     let setup = Setup {
         databases: [(BankName::North, north), (BankName::South, south)].into(),
         processes: Some(processes),
+        node_settings,
         ..Setup::new(PROGRAM)
     };
     BankCluster::start(folder, setup).unwrap()

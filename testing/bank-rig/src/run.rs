@@ -99,6 +99,7 @@ async fn start(
         databases: banks.into_iter().zip(databases).collect(),
         processes: arguments.bank_processes,
         has_metrics: arguments.alerts.is_some(),
+        node_settings: toml::Table::new(),
     };
     Ok(BankCluster::start(folder, setup)?)
 }

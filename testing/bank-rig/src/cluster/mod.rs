@@ -76,6 +76,8 @@ pub struct Setup {
     pub processes: Option<u16>,
     /// Whether all processes serve metrics.
     pub has_metrics: bool,
+    /// Further settings of all nodes.
+    pub node_settings: toml::Table,
 }
 
 impl Setup {
@@ -89,6 +91,7 @@ impl Setup {
             databases: Databases::new(),
             processes: None,
             has_metrics: false,
+            node_settings: toml::Table::new(),
         }
     }
 
@@ -301,6 +304,7 @@ impl BankCluster {
             [limits]
             voting_timeout_ms = 30000
         };
+        settings.extend(self.setup.node_settings.clone());
         if self.tls_of(role) != Tls::Off {
             settings.extend(self.certificates.settings(node));
             settings.insert("tls".to_owned(), self.tls_of(role).to_string().into());
