@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"net/url"
-	"sync/atomic"
 	"time"
 
 	"example.com/unanimo/internal/scope"
@@ -51,7 +50,7 @@ func New(config Config) (*Client, error) {
 	for _, address := range config.Coordinators {
 		client.nodes.urls = append(client.nodes.urls, scheme+address)
 	}
-	client.nodes.replies = make([]atomic.Uint64, len(client.nodes.urls))
+	client.nodes.liveness = make([]liveness, len(client.nodes.urls))
 	return client, nil
 }
 

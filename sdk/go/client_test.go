@@ -98,7 +98,7 @@ func TestASilentNodeIsLeftLongBeforeTheRequestsTimeout(t *testing.T) {
 func TestASlowNodeThatAnswersProbesKeepsItsRequest(t *testing.T) {
 	probed := make(chan struct{}, 100)
 	slow := func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet {
+		if r.Method == http.MethodHead {
 			probed <- struct{}{}
 			return
 		}

@@ -13,15 +13,15 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
 const (
 	identityHeader = "unanimo-cluster-identity"
 	maxAnswerBytes = 16 << 20
-	// probeInterval is how long a request waits before its node is probed, and probeTimeout how long the probe does.
+	// probeInterval is how long a request waits before its node is probed, and then for any reply of that node.
 	probeInterval = time.Second
-	probeTimeout  = time.Second
 )
 
 var errSilent = errors.New("the node has fallen silent")
@@ -30,11 +30,18 @@ var errSilent = errors.New("the node has fallen silent")
 type nodes struct {
 	transport *http.Transport
 	urls      []string
-	// replies counts those of each node.
-	replies   []atomic.Uint64
+	liveness  []liveness
 	preferred atomic.Int64
 	// identity is that of the first answer. A cluster that was restored since then refuses it.
 	identity atomic.Pointer[string]
+}
+
+// liveness is what the waiting requests know of one node.
+type liveness struct {
+	// replies counts those to requests and to probes.
+	replies atomic.Uint64
+	// probing allows one probe at a time, because a probe for each request would add to an overload.
+	probing atomic.Bool
 }
 
 type request struct {
@@ -113,7 +120,7 @@ func (n *nodes) sendTo(ctx context.Context, index int64, r request, body []byte)
 	if err != nil {
 		return nil, &sendError{error: fmt.Errorf("%s: %w", url, err), uncertain: connected.Load(), repeat: true}
 	}
-	n.replies[index].Add(1)
+	n.liveness[index].replies.Add(1)
 	defer response.Body.Close()
 	received, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
 	if err != nil {
@@ -135,31 +142,37 @@ func (n *nodes) sendTo(ctx context.Context, index int64, r request, body []byte)
 // watch probes a node until it gives no answer, or ctx ends. A decision may take long, but a node that is paused or cut
 // off must not hold a request for that time: the transaction's tickets would expire although the other nodes are well.
 func (n *nodes) watch(ctx context.Context, index int64) error {
+	node := &n.liveness[index]
 	for {
-		// An overloaded node may be slow with the probe, but it replies to other requests meanwhile.
-		before := n.replies[index].Load()
-		silent := !n.answers(ctx, n.urls[index]) && n.replies[index].Load() == before
-		if silent || !sleep(ctx, probeInterval) {
+		before := node.replies.Load()
+		if node.probing.CompareAndSwap(false, true) {
+			go func() {
+				answered := n.probe(n.urls[index])
+				node.probing.Store(false)
+				if answered {
+					node.replies.Add(1)
+				}
+			}()
+		}
+		if !sleep(ctx, probeInterval) || node.replies.Load() == before {
 			return errSilent
 		}
 	}
 }
 
-// answers sends a request that the node answers by itself. Any status will do.
-func (n *nodes) answers(ctx context.Context, url string) bool {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+// probe sends a request that the node answers by itself, without a body. Any status will do.
+func (n *nodes) probe(url string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), readPatience)
 	defer cancel()
-	probe, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/v1/openapi.yaml", nil)
+	head, err := http.NewRequestWithContext(ctx, http.MethodHead, url+"/v1/openapi.yaml", nil)
 	if err != nil {
 		return false
 	}
-	response, err := n.transport.RoundTrip(probe)
+	response, err := n.transport.RoundTrip(head)
 	if err != nil {
 		// A node that refuses new connections, as at its shutdown, may still answer the request that it has.
-		return ctx.Err() == nil
+		return errors.Is(err, syscall.ECONNREFUSED)
 	}
-	// The connection is reused only after the whole body.
-	io.Copy(io.Discard, io.LimitReader(response.Body, maxAnswerBytes))
 	response.Body.Close()
 	return true
 }
