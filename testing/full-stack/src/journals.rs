@@ -72,6 +72,14 @@ impl Promises {
         self.terminal.entry(transaction).or_default().push(how);
     }
 
+    /// Leaves out the tombstone of a branch that only reads. Such a branch is forgotten in a restart, so a late
+    /// copy of its call may join again, and expire although the transaction has committed.
+    pub(crate) fn omit_reader(&mut self, transaction: TransactionId) {
+        if !self.promised.contains_key(&transaction) && !self.committed_unpromised.contains(&transaction) {
+            self.terminal.remove(&transaction);
+        }
+    }
+
     /// The number of prepared branches without a terminal record.
     pub(crate) fn open(&self) -> u64 {
         let open = self.promised.keys().filter(|tx| !self.terminal.contains_key(tx));
@@ -158,6 +166,22 @@ mod tests {
         journal.release_before(last.unwrap());
         while writer.step() != unanimo_journal::Step::Idle {}
         disk
+    }
+
+    #[test]
+    fn only_a_tombstone_without_a_promise_is_omitted() {
+        let aborted = |number| Record::Aborted {
+            transaction: tx(number),
+            reason: "expired".into(),
+        };
+        let mut found = Promises::default();
+        for record in [aborted(1), prepared(2), aborted(2), committed(3)] {
+            found.apply(record);
+        }
+        for number in 1..=3 {
+            found.omit_reader(tx(number));
+        }
+        assert_eq!(found.terminal.into_keys().collect::<Vec<_>>(), [tx(2), tx(3)]);
     }
 
     #[test]

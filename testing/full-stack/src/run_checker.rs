@@ -9,7 +9,7 @@ use unanimo_core::{Decision, TransactionId};
 use unanimo_proto::storage::{decode_decision_record, decode_horizon};
 use unanimo_table::{Entry, Table, TableError};
 
-use crate::cluster::bank::AccountStore;
+use crate::cluster::bank::{AccountStore, Changes};
 use crate::cluster::history::Answer;
 use crate::cluster::history::{Evidence, ParticipantState};
 use crate::cluster::ledger::{Ledger, RequestedTransaction};
@@ -19,7 +19,7 @@ use crate::decision_observer::DecisionObserver;
 use crate::environment::clock::EPOCH;
 use crate::journals::Promises;
 use crate::notes::Notes;
-use crate::plan::Plan;
+use crate::plan::{Plan, named};
 
 pub(crate) struct RunChecker<'a> {
     pub(crate) plan: &'a Plan,
@@ -196,7 +196,7 @@ impl RunChecker<'_> {
                     continue;
                 }
                 let branches = requested.get(transaction).map(|requested| &requested.branches);
-                let changes = branches.and_then(|branches| branches.get(&crate::plan::named(&machine.name)));
+                let changes = branches.and_then(|branches| branches.get(&named(&machine.name)));
                 for (account, by) in changes.iter().flat_map(|changes| &changes.0) {
                     *expected.entry(*account).or_default() += by;
                 }
@@ -221,7 +221,14 @@ impl RunChecker<'_> {
         let mut participants = BTreeMap::new();
         for machine in self.participants() {
             if let Some(store) = &machine.store {
-                participants.insert(machine.name.to_string(), collect_evidence(machine, store)?);
+                let (mut state, member) = (collect_evidence(machine, store)?, named(&machine.name));
+                // The history omits read-only members, too.
+                for (transaction, requested) in self.ledger.all() {
+                    if requested.branches.get(&member) == Some(&Changes::default()) {
+                        state.promises.omit_reader(transaction);
+                    }
+                }
+                participants.insert(machine.name.to_string(), state);
             }
         }
         let mut outcomes = BTreeMap::new();
@@ -385,10 +392,8 @@ mod tests {
     use unanimo_table::Batch;
 
     use super::*;
-    use crate::cluster::bank::Changes;
     use crate::environment::disk::WatchedDisk;
     use crate::environment::failure::{Failure, Part};
-    use crate::plan::named;
 
     /// Two banks and a transfer of 5 from p1 to p2, with an outcome chosen by the test.
     struct Case {

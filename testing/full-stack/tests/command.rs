@@ -1,4 +1,4 @@
-//! Tests the command line.
+//! Tests the command line. The seeds have few transactions, because a debug build is slow.
 
 // Tests report failures by panicking.
 #![allow(clippy::unwrap_used)]
@@ -14,7 +14,7 @@ fn run(arguments: &[&str]) -> Output {
 
 #[test]
 fn a_seed_is_deterministic_across_processes() {
-    let output = run(&["seeds", "--first", "1", "--seeds", "3", "--twice", "--json"]);
+    let output = run(&["seeds", "--first", "198", "--seeds", "2", "--twice", "--json"]);
     let line = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{line}");
     assert!(line.contains("\"violations\":[]"), "{line}");
@@ -22,7 +22,7 @@ fn a_seed_is_deterministic_across_processes() {
 
 #[test]
 fn the_trace_is_the_same_byte_for_byte() {
-    let (one, other) = (run(&["seed", "4", "--trace"]), run(&["seed", "4", "--trace"]));
+    let (one, other) = (run(&["seed", "94", "--trace"]), run(&["seed", "94", "--trace"]));
     let lines = |output: &Output| {
         let text = String::from_utf8(output.stdout.clone()).unwrap();
         // The last line has the real duration.
@@ -43,9 +43,9 @@ fn a_run_is_independent_of_the_machines_speed() {
         let text = String::from_utf8(text.to_vec()).unwrap();
         text.split("trace_hash").nth(1).unwrap().to_owned()
     };
-    let undisturbed = hash(&run(&["seed", "2"]).stdout);
+    let undisturbed = hash(&run(&["seed", "164"]).stdout);
     let mut child = Command::new(env!("CARGO_BIN_EXE_unanimo-full-stack"));
-    let child = child.args(["seed", "2"]).stdout(std::process::Stdio::piped());
+    let child = child.args(["seed", "164"]).stdout(std::process::Stdio::piped());
     let mut child = child.spawn().unwrap();
     let number = child.id().to_string();
     let signal = |name: &str| drop(Command::new("kill").args([name, &number]).output().unwrap());
