@@ -115,6 +115,7 @@ async fn an_interrupted_call_is_killed_on_the_server() {
     let world = World::new("interrupted_call").await;
     let (manager, sleep) = (world.reserving().await, world.tag(LONG_SLEEP));
     let sleepers = format!("select count(*) from {}", sessions_running(&sleep));
+    #[allow(clippy::async_yields_async, reason = "the caller aborts the task")]
     let start_call = async |number, operation| {
         let manager = manager.clone();
         let called = tokio::spawn(async move { manager.prepare(transaction(number), operation).await });
