@@ -127,17 +127,17 @@ async fn a_changed_password_needs_no_restart() {
 #[tokio::test]
 async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
     let world = World::new("tenants").await;
-    let tenant = "create role tenant; create schema tenant authorization tenant;
-        create table tenant.orders (id int); create table tenant.audit (author text);
-        grant insert on tenant.orders, tenant.audit to tenant;
-        create function tenant.record() returns trigger language plpgsql
+    let tenant = "create role lessee; create schema lessee authorization lessee;
+        create table lessee.orders (id int); create table lessee.audit (author text);
+        grant insert on lessee.orders, lessee.audit to lessee;
+        create function lessee.record() returns trigger language plpgsql
             as $$ begin insert into audit values (current_user); return null; end $$;
-        create constraint trigger record after insert on tenant.orders initially deferred
-            for each row execute function tenant.record()";
+        create constraint trigger record after insert on lessee.orders initially deferred
+            for each row execute function lessee.record()";
     world.run(tenant).await;
     let order: &[&str] = &[
-        "set local role tenant",
-        "set local search_path = tenant",
+        "set local role lessee",
+        "set local search_path = lessee",
         "insert into orders values (1)",
     ];
     let postgres = world.preparing().await;
@@ -153,9 +153,9 @@ async fn deferred_triggers_see_the_role_and_the_path_of_a_tenant() {
     manager.commit(transaction(3), redo).await.unwrap();
     yes(&manager, 4, plan).await;
     manager.abort(transaction(4), None).await.unwrap();
-    let authors = "select array_agg(author) from tenant.audit";
+    let authors = "select array_agg(author) from lessee.audit";
     let authors: Vec<String> = world.client.query_one(authors, &[]).await.unwrap().get(0);
-    assert_eq!(authors, ["tenant"; 6]);
+    assert_eq!(authors, ["lessee"; 6]);
 }
 
 #[tokio::test]
