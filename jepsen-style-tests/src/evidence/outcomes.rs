@@ -16,8 +16,8 @@ use crate::history::{Answer, Tx};
 
 /// Concurrent queries to each node.
 const CONCURRENT: usize = 32;
-/// Timeout of each of two phases: first all nodes answer all queries, then lagging followers catch up with
-/// the leader's log.
+/// The time for each node to answer all queries, and then for lagging followers to catch up with the leader's
+/// log.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Marks a forwarded call. A node answers such a call itself, instead of forwarding it to the leader.
 const FORWARDED: &str = "unanimo-forwarded";
@@ -33,10 +33,9 @@ pub(super) async fn of_nodes(
     cluster: &Cluster,
     asked: &BTreeSet<Tx>,
 ) -> (BTreeMap<u64, BTreeMap<Tx, Answer>>, Vec<String>) {
-    let deadline = Instant::now() + TIMEOUT;
     let (mut known, mut missing) = (BTreeMap::new(), Vec::new());
     for (node, _) in cluster.addresses().nodes() {
-        match of_node(cluster, node, asked, deadline).await {
+        match of_node(cluster, node, asked, Instant::now() + TIMEOUT).await {
             Ok(answers) => drop(known.insert(node, answers)),
             Err(error) => missing.push(format!("{}: {error}", Member::Coordinator(node))),
         }
