@@ -1,7 +1,7 @@
 //! Mutation testing with planted bugs; the result is the kill table.
 //!
 //! A build with the feature `mutants` has all bugs, and each process activates at most one, chosen at its
-//! start. `plan` names the detectors of each bug. They are of three [kinds](Kind), and each kind that the plan
+//! start. `plan` names the detectors of each bug. They are of three kinds, and each kind that the plan
 //! names has to find the bug on its own. So a campaign can be split by kind, and each part needs only one build.
 //!
 //! A bug counts as found if it fails a test, breaks a rule in a seed of the simulation, or gives a run of real
