@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use unanimo_client::{Client, Operation as BranchOperation, TransactionId};
-use unanimo_core::Timestamp;
+use unanimo_core::{Cause, Reason, Timestamp};
 use unanimo_participant::Preparation;
 use unanimo_transport::{Clock as _, SystemClock};
 
@@ -108,15 +108,15 @@ enum AuditLock {
 
 impl AuditLocks {
     /// Blocks transfers that start at or after the cut. The error is the reason for a No.
-    pub fn announce(&mut self, audit: TransactionId, cut: Timestamp) -> Result<(), String> {
+    pub fn announce(&mut self, audit: TransactionId, cut: Timestamp) -> Result<(), Reason> {
         let to_cut = cut.since(SystemClock.now());
         if to_cut > MAX_CUT_AHEAD {
-            return Err(format!(
+            return Err(Reason::not_understood(format!(
                 "malformed operation: the cut is {to_cut:?} ahead, use at most {MAX_CUT_AHEAD:?}"
-            ));
+            )));
         }
         if self.audits.len() >= MAX_AUDITS && !self.audits.contains_key(&audit) {
-            return Err("busy: too many concurrent audits".to_owned());
+            return Err(Reason::new(Cause::Busy, "busy: too many concurrent audits"));
         }
         self.audits.insert(audit, AuditLock::Announced { cut });
         Ok(())

@@ -182,7 +182,7 @@ impl BankWithAudits {
     async fn prepare_audit(&self, audit: TransactionId, cut: Timestamp) -> Result<Preparation, BankError> {
         self.check_new(audit)?;
         if let Err(reason) = self.holders().audits.announce(audit, cut) {
-            return Ok(refused(reason));
+            return Ok(Preparation::NoWith(reason));
         }
         wait_for_cut(cut).await;
         let mut latest_deadline = None;

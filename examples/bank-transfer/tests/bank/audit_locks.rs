@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use reference_bank::bank_with_audits::BankWithAudits;
 use reference_bank::{BankRequest, Cents, Redo};
 use tokio::time::Instant;
-use unanimo_core::Timestamp;
+use unanimo_core::{Cause, Timestamp};
 use unanimo_participant::{LockHolder, Preparation, ResourceError, ResourceManager};
 
 use crate::world::{WorldOf, cents, commit_and_sync, credit, debit, id, tx};
@@ -222,7 +222,10 @@ async fn a_far_future_cut_and_too_many_audits_are_refused() {
     let mut world = World::new([100, 0, 0]);
     let far = Timestamp::from_unix_ms(u64::MAX / 2);
     let mut audit = start(&world.bank, 1, BankRequest::Audit { cut: far });
-    let reason = refusal(poll_once(&mut audit).unwrap());
+    let Some(Preparation::NoWith(reason)) = poll_once(&mut audit) else {
+        panic!("the audit is not refused with a cause");
+    };
+    assert_eq!(reason.cause(), Cause::NotUnderstood);
     assert!(reason.starts_with("malformed operation: the cut is"), "{reason}");
     assert_eq!(world.prepare(2, debit(0, 1)), None, "a refused audit has no lock");
     world.abort(2);

@@ -130,7 +130,7 @@ impl<R: ResourceManager> ResourceManager for AuditedBank<R> {
             }
             Ok(BankRequest::Audit { cut }) => {
                 if let Err(reason) = self.audits.lock().announce(transaction, cut) {
-                    return Ok(Preparation::No { reason });
+                    return Ok(Preparation::NoWith(reason));
                 }
                 if let Err(error) = self.announce(cut).await {
                     self.release(transaction);
